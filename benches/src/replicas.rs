@@ -44,10 +44,10 @@ pub struct Replicas {
     settings: Settings,
     directory: PathBuf,
     members: Membership,
-    nodes: BTreeMap<NodeId, Node>,
+    nodes: BTreeMap<NodeId, BenchNode>,
 }
 
-pub struct Node {
+pub struct BenchNode {
     pub replica: Arc<Replica>,
     pub transport: Arc<QuicTransport>,
     /// The node's store, which must outlive the replica.
@@ -68,7 +68,7 @@ impl Replicas {
         for node in (1..=count).map(NodeId) {
             replicas.start(node).await?;
         }
-        let is_connected = |node: &Node| {
+        let is_connected = |node: &BenchNode| {
             node.transport.peers().values().filter(|peer| peer.sending && peer.receiving).count() as u64 + 1 == count
         };
         wait("the replicas do not connect", || replicas.nodes.values().all(is_connected).then_some(())).await?;
@@ -82,7 +82,7 @@ impl Replicas {
     }
 
     /// Starts a stopped replica.
-    pub async fn start(&mut self, node: NodeId) -> Result<&Node, BoxError> {
+    pub async fn start(&mut self, node: NodeId) -> Result<&BenchNode, BoxError> {
         let store = open(&self.settings, &self.directory, node)?;
         store.bind_cluster(InitialCluster::new(self.members.members.clone(), None))?;
         let ident = store.ident();
@@ -122,12 +122,12 @@ impl Replicas {
         };
         let parts = Parts::new(store.log(), transport.clone(), machine, store.snapshots());
         let replica = Arc::new(kv_service::engines::factory(self.settings.engine)?.start(config, parts)?);
-        Ok(self.nodes.entry(node).or_insert(Node { replica, transport, store, kv }))
+        Ok(self.nodes.entry(node).or_insert(BenchNode { replica, transport, store, kv }))
     }
 
     /// Shuts a replica down and waits until its directory is unlocked.
     pub async fn stop(&mut self, node: NodeId) -> Result<(), BoxError> {
-        let Some(Node { replica, transport, store, kv }) = self.nodes.remove(&node) else { return Ok(()) };
+        let Some(BenchNode { replica, transport, store, kv }) = self.nodes.remove(&node) else { return Ok(()) };
         replica.shutdown().await;
         replica.stopped().await?;
         drop((replica, transport, store, kv));
@@ -141,7 +141,7 @@ impl Replicas {
         lanes.fold((0, 0), |(messages, bytes), lane| (messages + lane.sent_messages, bytes + lane.sent_bytes))
     }
 
-    pub fn nodes(&self) -> &BTreeMap<NodeId, Node> {
+    pub fn nodes(&self) -> &BTreeMap<NodeId, BenchNode> {
         &self.nodes
     }
 

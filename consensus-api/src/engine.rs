@@ -386,13 +386,13 @@ pub enum Rejection {
     },
     /// The members have changed since the client read them.
     #[error(
-        "the members are at version {present}, but the change expects version {expected}; check the members and retry"
+        "the members are at version {current}, but the change expects version {expected}; check the members and retry"
     )]
     MembershipChanged {
         /// The configuration version that the request expects.
         expected: u64,
         /// The current configuration version.
-        present: u64,
+        current: u64,
     },
     /// Only one membership change may be in progress.
     #[error("another membership change is in progress; retry when it is done")]
@@ -415,12 +415,12 @@ pub enum Rejection {
         behind: u64,
     },
     /// Too few of the new voters are active to form a quorum, so the cluster could not even undo the change.
-    #[error("only {answering} of the {voters} new voters responded; start the others, or remove dead nodes first")]
+    #[error("only {responding} of the {voters} new voters responded; start the others, or remove dead nodes first")]
     NoLiveMajority {
         /// The number of new voters.
         voters: usize,
         /// The number of new voters that are active.
-        answering: usize,
+        responding: usize,
     },
     /// The target of a leadership transfer is not a voter.
     #[error("node {node} is not a voter, so it cannot lead; choose a voter")]
@@ -458,10 +458,10 @@ pub enum Rejection {
         write_quorum: WriteQuorum,
     },
     /// The leader can commit, but no successor could be elected.
-    #[error("only {answering} voters responded, and an election needs {needed}; start the others, then retry")]
+    #[error("only {responding} voters responded, and an election needs {needed}; start the others, then retry")]
     NoElectionQuorum {
         /// The number of active voters.
-        answering: usize,
+        responding: usize,
         /// The size of an election quorum.
         needed: usize,
     },

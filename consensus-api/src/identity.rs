@@ -114,7 +114,7 @@ impl StoreIdent {
     pub fn bound_to(&self, initial: InitialCluster) -> Result<StoreIdent, ClusterId> {
         let cluster = initial.cluster_id();
         match self.cluster {
-            Some(present) if present != cluster => Err(present),
+            Some(current) if current != cluster => Err(current),
             _ => Ok(StoreIdent { cluster: Some(cluster), initial, ..self.clone() }),
         }
     }

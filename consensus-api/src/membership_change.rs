@@ -21,13 +21,13 @@ pub const ADDRESS_BYTES_MAX: usize = 300;
 /// entries within a few round trips. Until then it would enlarge the quorum without helping to reach it.
 pub const LEARNER_LAG_MAX: u64 = 1024;
 
-/// Checks whether `target` may follow `present`.
+/// Checks whether `target` may follow `current`.
 ///
 /// # Errors
 /// [`Rejection::MembershipChanged`] and [`Rejection::InvalidMembership`].
-pub fn check(present: &Membership, target: &Membership) -> Result<(), Rejection> {
-    if target.version != present.version {
-        return Err(Rejection::MembershipChanged { expected: target.version, present: present.version });
+pub fn check(current: &Membership, target: &Membership) -> Result<(), Rejection> {
+    if target.version != current.version {
+        return Err(Rejection::MembershipChanged { expected: target.version, current: current.version });
     }
     let invalid = |reason: String| Err(Rejection::InvalidMembership { reason });
     if target.is_joint() {
@@ -48,11 +48,11 @@ pub fn check(present: &Membership, target: &Membership) -> Result<(), Rejection>
     if named.len() > MEMBERS_MAX {
         return invalid(format!("{} members, over the limit of {MEMBERS_MAX}; remove some first", named.len()));
     }
-    check_addresses_and_stores(present, target)
+    check_addresses_and_stores(current, target)
 }
 
 /// Checks that addresses are valid and unique, and that voters keep their stores.
-fn check_addresses_and_stores(present: &Membership, target: &Membership) -> Result<(), Rejection> {
+fn check_addresses_and_stores(current: &Membership, target: &Membership) -> Result<(), Rejection> {
     let mut addresses = BTreeSet::new();
     for (node, member) in &target.members {
         let address = &member.address;
@@ -66,8 +66,8 @@ fn check_addresses_and_stores(present: &Membership, target: &Membership) -> Resu
             );
             return Err(Rejection::InvalidMembership { reason });
         }
-        let before = present.members.get(node);
-        if before.is_some_and(|before| before.store != member.store) && present.is_voter(*node) {
+        let before = current.members.get(node);
+        if before.is_some_and(|before| before.store != member.store) && current.is_voter(*node) {
             let reason = format!(
                 "voter {node} has a different store, which lacks its promises; remove the node first, then add it as a learner"
             );
@@ -110,13 +110,13 @@ fn is_invalid_in_host_name(char: char) -> bool {
 /// [`Rejection::InvalidMembership`] and [`Rejection::LearnerLags`].
 pub fn check_learner(
     node: NodeId,
-    present: &Membership,
+    current: &Membership,
     target: &Membership,
     behind: u64,
     is_active: bool,
 ) -> Result<(), Rejection> {
     let store = |membership: &Membership| membership.members.get(&node).map(|member| member.store);
-    if !present.learners.contains(&node) || store(present) != store(target) {
+    if !current.learners.contains(&node) || store(current) != store(target) {
         let reason = format!(
             "node {node} cannot become a voter before it is a learner with the same store; add it as a learner first"
         );
@@ -134,44 +134,44 @@ pub fn check_learner(
 /// # Errors
 /// [`Rejection::NoLiveMajority`], and [`Rejection::InvalidMembership`] for fewer voters than the write quorum.
 pub fn check_live(
-    present: &Membership,
+    current: &Membership,
     target: &Membership,
     write_quorum: WriteQuorum,
     is_active: impl Fn(NodeId) -> bool,
 ) -> Result<(), Rejection> {
-    let (voters, answering) = (target.voters.len(), target.voters.iter().filter(|node| is_active(**node)).count());
+    let (voters, responding) = (target.voters.len(), target.voters.iter().filter(|node| is_active(**node)).count());
     if voters < write_quorum.write_size(voters) {
         let reason =
             format!("a write needs {write_quorum} voters, but only {voters} would remain; add another one first");
         return Err(Rejection::InvalidMembership { reason });
     }
-    if present.voters == target.voters || answering >= write_quorum.progress_size(voters) {
+    if current.voters == target.voters || responding >= write_quorum.progress_size(voters) {
         return Ok(());
     }
-    Err(Rejection::NoLiveMajority { voters, answering })
+    Err(Rejection::NoLiveMajority { voters, responding })
 }
 
-/// Returns the nodes that are voters in `target` but not in `present`, in order of id.
-pub fn new_voters<'a>(present: &'a Membership, target: &'a Membership) -> impl Iterator<Item = NodeId> + 'a {
-    target.voters.difference(&present.voters).copied()
+/// Returns the nodes that are voters in `target` but not in `current`, in order of id.
+pub fn new_voters<'a>(current: &'a Membership, target: &'a Membership) -> impl Iterator<Item = NodeId> + 'a {
+    target.voters.difference(&current.voters).copied()
 }
 
-/// Returns the next change on the way from `present` to `target`, or `None` if the target is reached. A new voter, or a
+/// Returns the next change on the way from `current` to `target`, or `None` if the target is reached. A new voter, or a
 /// node with a new store, is added as a learner first.
-pub fn next_step(present: &Membership, target: &Membership) -> Option<Membership> {
-    if present.same_members(target) {
+pub fn next_step(current: &Membership, target: &Membership) -> Option<Membership> {
+    if current.same_members(target) {
         return None;
     }
     let is_known = |node: &NodeId| {
         let store = |membership: &Membership| membership.members.get(node).map(|member| member.store);
-        store(present).is_some_and(|known| store(target) == Some(known))
+        store(current).is_some_and(|known| store(target) == Some(known))
     };
     let missing: BTreeSet<NodeId> = target.voters.iter().filter(|node| !is_known(node)).copied().collect();
-    if missing.iter().all(|node| present.is_voter(*node)) {
-        return Some(Membership { version: present.version, ..target.clone() });
+    if missing.iter().all(|node| current.is_voter(*node)) {
+        return Some(Membership { version: current.version, ..target.clone() });
     }
-    let mut step = present.clone();
-    for node in missing.iter().filter(|node| !present.is_voter(**node)) {
+    let mut step = current.clone();
+    for node in missing.iter().filter(|node| !current.is_voter(**node)) {
         step.learners.insert(*node);
         step.members.extend(target.members.get(node).map(|member| (*node, member.clone())));
     }
@@ -261,21 +261,21 @@ mod tests {
 
     #[test]
     fn a_change_needs_a_live_majority_of_the_new_voters() {
-        let (present, answers) = (of(&[1, 2, 3], &[]), |node: NodeId| node != NodeId(3));
-        assert_eq!(check_live(&present, &of(&[1, 2], &[]), WriteQuorum::Majority, answers), Ok(()));
+        let (current, responses) = (of(&[1, 2, 3], &[]), |node: NodeId| node != NodeId(3));
+        assert_eq!(check_live(&current, &of(&[1, 2], &[]), WriteQuorum::Majority, responses), Ok(()));
         assert_eq!(
-            check_live(&present, &present, WriteQuorum::Majority, |_| false),
+            check_live(&current, &current, WriteQuorum::Majority, |_| false),
             Ok(()),
             "the voters stay the same"
         );
-        let rejection = Rejection::NoLiveMajority { voters: 2, answering: 1 };
-        assert_eq!(check_live(&present, &of(&[1, 3], &[]), WriteQuorum::Majority, answers), Err(rejection));
+        let rejection = Rejection::NoLiveMajority { voters: 2, responding: 1 };
+        assert_eq!(check_live(&current, &of(&[1, 3], &[]), WriteQuorum::Majority, responses), Err(rejection));
     }
 
     #[test]
     fn a_new_voter_is_a_learner_first() {
-        let (present, target) = (of(&[1, 2, 3], &[]), of(&[1, 3, 7], &[]));
-        let first = next_step(&present, &target).unwrap();
+        let (current, target) = (of(&[1, 2, 3], &[]), of(&[1, 3, 7], &[]));
+        let first = next_step(&current, &target).unwrap();
         assert_eq!(first, of(&[1, 2, 3], &[7]));
         assert_eq!(next_step(&first, &target).unwrap(), target);
         assert_eq!(next_step(&target, &target), None);
@@ -283,10 +283,10 @@ mod tests {
 
     #[test]
     fn a_learner_with_another_store_is_added_again() {
-        let present = of(&[1], &[2]);
+        let current = of(&[1], &[2]);
         let mut target = of(&[1, 2], &[]);
         target.members.get_mut(&NodeId(2)).unwrap().store = StoreId(22);
-        let first = next_step(&present, &target).unwrap();
+        let first = next_step(&current, &target).unwrap();
         assert_eq!((first.voters.len(), first.members[&NodeId(2)].store), (1, StoreId(22)));
         assert_eq!(next_step(&first, &target).unwrap(), target);
     }

@@ -211,16 +211,16 @@ mod tests {
         fn the_vote_result_agrees_with_the_enumeration(
             incoming in voters(),
             outgoing in voters(),
-            answers in prop::collection::btree_map((1_u64..10).prop_map(NodeId), any::<bool>(), 0..10),
+            responses in prop::collection::btree_map((1_u64..10).prop_map(NodeId), any::<bool>(), 0..10),
         ) {
             let quorums = Quorums::new(&incoming, &outgoing);
             let mut votes = Votes::default();
-            for (node, yes) in &answers {
+            for (node, yes) in &responses {
                 votes.record(*node, *yes);
                 votes.record(*node, !*yes); // A second response changes nothing.
             }
             let said = |wanted: bool| -> BTreeSet<NodeId> {
-                answers.iter().filter(|(_, yes)| **yes == wanted).map(|(node, _)| *node).collect()
+                responses.iter().filter(|(_, yes)| **yes == wanted).map(|(node, _)| *node).collect()
             };
             let not_rejected: BTreeSet<NodeId> =
                 (1..10).map(NodeId).filter(|node| !said(false).contains(node)).collect();

@@ -236,7 +236,7 @@ impl MultiPaxosProtocol {
             self.follower.promised_from = prepare.from;
             self.guard.timer.rearm(self.now);
         }
-        self.answer_prepare(from, &prepare, is_first);
+        self.respond_to_prepare(from, &prepare, is_first);
     }
 
     /// Returns whether the paper's rules get to see the request. An acceptor may ignore any message, so these

@@ -62,8 +62,8 @@ impl MultiPaxosProtocol {
         self.learn_chosen(heartbeat.chosen_through);
         self.follower.learn_through = self.follower.learn_through.max(heartbeat.learn_through);
         self.request_unsent(from);
-        if heartbeat.round > self.follower.answered_round {
-            self.follower.answered_round = heartbeat.round;
+        if heartbeat.round > self.follower.responded_round {
+            self.follower.responded_round = heartbeat.round;
             self.record_config();
             let (ballot, round, chosen_through) = (heartbeat.ballot, heartbeat.round, self.recorded.chosen_through);
             let lease_grant = self.record_lease_grant();

@@ -7,7 +7,7 @@
 //! | Phase 1a: choose a ballot | §2.2 | `campaign`, `next_ballot` | `election.rs` |
 //! | Phase 1a: one Prepare for all open slots | §3 | `send_prepare` | `prepare_phase.rs` |
 //! | Phase 1b: promise | §2.2 | `on_prepare`, `promise` | `election.rs` |
-//! | Phase 1b: report the accepted values | §2.2 | `answer_prepare` | `prepare_phase.rs` |
+//! | Phase 1b: report the accepted values | §2.2 | `respond_to_prepare` | `prepare_phase.rs` |
 //! | A quorum of promises makes a leader | §2.2 | `on_promise`, `try_to_lead` | `prepare_phase.rs` |
 //! | Take the value of the highest ballot, or a no-op for a gap | §2.2, §3 | `inherit`, `select` | `inherited.rs` |
 //! | Phase 2a: propose | §2.2 | `propose_next`, `replicate` | `replication.rs` |
@@ -288,7 +288,7 @@ impl Protocol for MultiPaxosProtocol {
     fn is_active(&self, peer: NodeId) -> bool {
         let RoleState::Leader(leader) = &self.role else { return false };
         let is_active =
-            |progress: &role::Progress| progress.has_answered && !progress.is_inactive(self.now, &self.config.timing);
+            |progress: &role::Progress| progress.has_responded && !progress.is_inactive(self.now, &self.config.timing);
         leader.peers.get(&peer).is_some_and(is_active)
     }
 

@@ -46,8 +46,8 @@ impl MultiPaxosProtocol {
             return None;
         }
         let first = self.log.chosen_through().next();
-        let has_prepared_present = self.current().version <= leader.prepared_config;
-        Some(if has_prepared_present { self.log.effective_from().max(first) } else { first })
+        let has_prepared_current = self.current().version <= leader.prepared_config;
+        Some(if has_prepared_current { self.log.effective_from().max(first) } else { first })
     }
 
     /// Requests the promises of the voters of `target`, which this leader is about to propose in `slot`. Lost requests

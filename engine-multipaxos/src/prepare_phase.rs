@@ -98,7 +98,7 @@ impl MultiPaxosProtocol {
 
     /// Sends the requested page of this node's promise. Only the first reply in a ballot carries values, so that none
     /// is sent twice.
-    pub(crate) fn answer_prepare(&mut self, to: NodeId, prepare: &Prepare, is_first: bool) {
+    pub(crate) fn respond_to_prepare(&mut self, to: NodeId, prepare: &Prepare, is_first: bool) {
         let mut promise = self.promise_page(prepare.from);
         if is_first {
             let needed = self.log.first_needed_by(prepare.from, prepare.held);
@@ -153,7 +153,7 @@ impl MultiPaxosProtocol {
         if let RoleState::Leader(leader) = &mut self.role
             && let Some(progress) = leader.peers.get_mut(&from)
         {
-            progress.record_answer(self.now, &self.config.timing);
+            progress.record_response(self.now, &self.config.timing);
         }
         match next {
             Some(_) if from == self.config.node => {}
@@ -246,7 +246,7 @@ impl MultiPaxosProtocol {
             // Clients of any node may have proposed these values.
             leader.commit_notice.await_index(leader.inherited_through);
             for (node, progress) in &mut leader.peers {
-                progress.has_answered = leader.promises.has_promised(*node);
+                progress.has_responded = leader.promises.has_promised(*node);
             }
         }
         self.repropose_open_slots();
@@ -259,7 +259,7 @@ impl MultiPaxosProtocol {
         if self.role.promises().is_none_or(|promises| promises.reported.is_empty()) {
             return;
         }
-        while self.has_room()
+        while self.has_capacity()
             && let RoleState::Leader(leader) = &mut self.role
             && (leader.open.len() as u64) < self.options.reproposal_slice
             && let Some(last) = leader.promises.last_reported()

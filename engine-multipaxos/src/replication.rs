@@ -63,12 +63,12 @@ impl MultiPaxosProtocol {
     /// Returns whether the limits allow a proposal for the next slot, whose configuration must be known and prepared. A
     /// quorum may choose values without this node's disk, so the entries that this node has yet to write are bounded
     /// too.
-    pub(crate) fn has_room(&self) -> bool {
-        self.has_room_after(0)
+    pub(crate) fn has_capacity(&self) -> bool {
+        self.has_capacity_after(0)
     }
 
-    /// Returns what [`has_room`](Self::has_room) would return after `noops` further no-ops.
-    fn has_room_after(&self, noops: usize) -> bool {
+    /// Returns what [`has_capacity`](Self::has_room) would return after `noops` further no-ops.
+    fn has_capacity_after(&self, noops: usize) -> bool {
         let limits = &self.config.limits;
         let RoleState::Leader(leader) = &self.role else { return false };
         let (next, bytes) = (LogIndex(leader.open.next().0 + noops as u64), noops * Entry::FLAT_BYTES);
@@ -84,7 +84,7 @@ impl MultiPaxosProtocol {
     pub(crate) fn may_propose(&self) -> bool {
         let RoleState::Leader(leader) = &self.role else { return false };
         let has_inherited = leader.promises.last_reported().is_some_and(|last| last >= leader.open.next());
-        !has_inherited && self.has_room()
+        !has_inherited && self.has_capacity()
     }
 
     /// Proposes a value for the next slot. It is sent and written with the next output.
@@ -111,7 +111,7 @@ impl MultiPaxosProtocol {
         let (mut count, mut too_many) = (1, count_max.min(RECORD_ENTRIES_MAX) + 1);
         while count + 1 < too_many {
             let middle = count.midpoint(too_many);
-            (count, too_many) = if self.has_room_after(middle - 1) { (middle, too_many) } else { (count, middle) };
+            (count, too_many) = if self.has_capacity_after(middle - 1) { (middle, too_many) } else { (count, middle) };
         }
         let RoleState::Leader(leader) = &mut self.role else { return };
         let index = leader.open.next();
@@ -198,7 +198,7 @@ impl MultiPaxosProtocol {
 
     /// Processes the reply to an `Accept` of this ballot.
     pub(crate) fn on_accepted(&mut self, from: NodeId, reply: Accepted) {
-        if reply.ballot != self.ballot || !self.record_answer(from, reply.chosen_through) {
+        if reply.ballot != self.ballot || !self.record_response(from, reply.chosen_through) {
             return;
         }
         let (log, RoleState::Leader(leader)) = (&self.log, &mut self.role) else { return };
@@ -221,7 +221,7 @@ impl MultiPaxosProtocol {
         }
         let Some((leader, sender)) = self.as_leader() else { return };
         let Some(progress) = leader.peers.get_mut(&from) else { return };
-        progress.record_answer(sender.now, &sender.config.timing);
+        progress.record_response(sender.now, &sender.config.timing);
         leader.activity.record(from, sender.now);
         for (first, last) in report.missing {
             let lost = progress.in_flight.take_lost(first, last).into_iter();
@@ -233,7 +233,7 @@ impl MultiPaxosProtocol {
     pub(crate) fn on_heartbeat_reply(&mut self, from: NodeId, reply: HeartbeatReply) {
         let RoleState::Leader(leader) = &self.role else { return };
         let is_known_round = reply.ballot == self.ballot && reply.round <= leader.reads.round();
-        if !is_known_round || !self.record_answer(from, reply.chosen_through) {
+        if !is_known_round || !self.record_response(from, reply.chosen_through) {
             return;
         }
         if let Some((leader, sender)) = self.as_leader() {
@@ -246,10 +246,10 @@ impl MultiPaxosProtocol {
 
     /// Records that a peer has replied in this ballot, and how much it knows to be chosen. Returns false unless this
     /// node leads and `from` is a peer.
-    fn record_answer(&mut self, from: NodeId, chosen_through: LogIndex) -> bool {
+    fn record_response(&mut self, from: NodeId, chosen_through: LogIndex) -> bool {
         let Some((leader, sender)) = self.as_leader() else { return false };
         let Some(progress) = leader.peers.get_mut(&from) else { return false };
-        progress.record_answer(sender.now, &sender.config.timing);
+        progress.record_response(sender.now, &sender.config.timing);
         progress.chosen_through = progress.chosen_through.max(chosen_through);
         leader.activity.record(from, sender.now);
         // The peer knows more to be chosen, from an earlier leader, than the quorum that elected this leader. It does
@@ -281,7 +281,7 @@ impl Sender<'_> {
     /// Sends everything that the peer was not sent yet, as far as the limits allow.
     fn pipeline(&mut self, peer: NodeId, progress: &mut Progress, open: &OpenSlots) {
         let (limits, chosen_through) = (&self.config.limits, self.log.chosen_through());
-        while progress.in_flight.has_room(limits)
+        while progress.in_flight.has_capacity(limits)
             && let Some((first, last)) = progress.unsent(open.next())
         {
             // An Accept has one ballot, while slots that this leader has learnt keep an earlier ballot.

@@ -115,7 +115,7 @@ pub(crate) struct Progress {
     /// When the peer last replied. Initially, this is when it became a peer.
     pub(crate) last_active: MonoTime,
     /// Whether the peer has replied in this ballot.
-    pub(crate) has_answered: bool,
+    pub(crate) has_responded: bool,
     /// The last commit index sent.
     pub(crate) sent_chosen: LogIndex,
     /// The highest slot up to which the peer knows all slots to be chosen, according to its replies in this ballot.
@@ -134,7 +134,7 @@ pub(crate) struct FollowerState {
     /// The first slot of the last page that the candidate has requested.
     pub(crate) promised_from: LogIndex,
     /// The last read round to which this node has replied.
-    pub(crate) answered_round: u64,
+    pub(crate) responded_round: u64,
     /// The slots to acknowledge with the next output, if a reply is due.
     pub(crate) ack_pending: Option<Vec<(LogIndex, LogIndex)>>,
 }
@@ -178,17 +178,17 @@ impl Progress {
             learn_through: next_slot.previous(),
             in_flight: InFlight::default(),
             last_active: now,
-            has_answered: false,
+            has_responded: false,
             sent_chosen: LogIndex::ZERO,
             chosen_through: LogIndex::ZERO,
         }
     }
 
-    pub(crate) fn record_answer(&mut self, now: MonoTime, timing: &Timing) {
+    pub(crate) fn record_response(&mut self, now: MonoTime, timing: &Timing) {
         if self.is_inactive(now, timing) {
             self.in_flight.ask_soon();
         }
-        (self.last_active, self.has_answered) = (now, true);
+        (self.last_active, self.has_responded) = (now, true);
     }
 
     /// Returns whether the peer has not replied for an election timeout. An inactive peer is only sent heartbeats.

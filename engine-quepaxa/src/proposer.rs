@@ -120,17 +120,17 @@ impl Proposer {
     }
 
     /// Returns the slots in which `recorder` has not responded to a request that preceded the given query.
-    pub(crate) fn unanswered(&self, recorder: NodeId, query: u64) -> impl Iterator<Item = LogIndex> + '_ {
-        let is_unanswered = move |slot: &DrivenSlot| {
+    pub(crate) fn outstanding(&self, recorder: NodeId, query: u64) -> impl Iterator<Item = LogIndex> + '_ {
+        let lacks_response = move |slot: &DrivenSlot| {
             let sent_after = slot.requests.get(&recorder).and_then(|request| request.sent_after);
             !slot.state.has_response(recorder) && sent_after.is_some_and(|after| after < query)
         };
-        self.driven.iter().filter(move |(_, slot)| is_unanswered(slot)).map(|(slot, _)| *slot)
+        self.driven.iter().filter(move |(_, slot)| lacks_response(slot)).map(|(slot, _)| *slot)
     }
 
     /// Sends the requests that preceded the given query again, unless `recorder` has responded to them.
     pub(crate) fn repeat_requests(&mut self, recorder: NodeId, query: u64) {
-        let lost: Vec<LogIndex> = self.unanswered(recorder, query).collect();
+        let lost: Vec<LogIndex> = self.outstanding(recorder, query).collect();
         for slot in lost {
             let request = self.driven.get_mut(&slot).and_then(|driven| driven.requests.get_mut(&recorder));
             request.into_iter().for_each(|request| request.is_repeated = true);

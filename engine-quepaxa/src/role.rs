@@ -231,7 +231,7 @@ impl QuePaxaProtocol {
         self.proposer.repeat_own_requests(me, earlier);
         let is_late = |peer: &NodeId| {
             self.leader.as_ref().is_some_and(|leader| leader.awaits(*peer, earlier))
-                || self.proposer.unanswered(*peer, earlier).next().is_some()
+                || self.proposer.outstanding(*peer, earlier).next().is_some()
         };
         let late: Vec<NodeId> = self.log.config().peers_of(me).filter(is_late).collect();
         let nonce = Nonce { boot: self.config.boot, number: self.queries };

@@ -47,7 +47,7 @@ impl Progress {
     /// Moves `next_index` back because the peer lacks the `prev` entry of an append. Continues where the peer's log
     /// ends, or skips the whole conflicting term.
     pub(crate) fn back_off(&mut self, conflict: &Conflict, log: &Log) {
-        let is_answer = match self.phase {
+        let is_response = match self.phase {
             // Any other reply belongs to a message that was sent before the last conflict.
             Phase::Probe => {
                 let probed = self.in_flight.first().map(LogIndex::previous);
@@ -56,7 +56,7 @@ impl Progress {
             Phase::Optimistic | Phase::Replicate | Phase::Snapshot { .. } => true,
         };
         // The peer still has everything that it has acknowledged, so such a reply is late.
-        if !is_answer || conflict.prev <= self.match_index {
+        if !is_response || conflict.prev <= self.match_index {
             return;
         }
         let next = match conflict.x_term {

@@ -283,7 +283,7 @@ impl RaftProtocol {
         let mut peers = self.first_peers(next_index);
         for voter in votes.granted() {
             if let Some(progress) = peers.get_mut(&voter) {
-                progress.has_answered = true;
+                progress.has_responded = true;
             }
         }
         self.guard.timer.record_victory(self.now);

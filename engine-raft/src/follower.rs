@@ -96,8 +96,8 @@ impl RaftProtocol {
         }
         self.learn_match_index(heartbeat.match_index);
         self.learn_commit(heartbeat.commit);
-        if heartbeat.round > self.follower.answered_round {
-            self.follower.answered_round = heartbeat.round;
+        if heartbeat.round > self.follower.responded_round {
+            self.follower.responded_round = heartbeat.round;
             let (ballot, round) = (heartbeat.ballot, heartbeat.round);
             let reply = HeartbeatReply { ballot, round, lease_grant: self.record_lease_grant() };
             // The reply reveals the term, so it waits until the term is durable.

@@ -199,7 +199,7 @@ impl Protocol for RaftProtocol {
 
     fn append(&mut self, payload: Payload, log_time: LogTime) -> Result<(), Rejection> {
         let RoleState::Leader(_) = &self.role else { return Err(Rejection::NotLeader { leader: self.leader() }) };
-        if !self.has_room() {
+        if !self.has_capacity() {
             return Err(Rejection::Busy);
         }
         match payload {
@@ -263,7 +263,7 @@ impl Protocol for RaftProtocol {
     fn is_active(&self, peer: NodeId) -> bool {
         let RoleState::Leader(leader) = &self.role else { return false };
         let is_active =
-            |progress: &role::Progress| progress.has_answered && !progress.is_inactive(self.now, &self.config.timing);
+            |progress: &role::Progress| progress.has_responded && !progress.is_inactive(self.now, &self.config.timing);
         leader.peers.get(&peer).is_some_and(is_active)
     }
 

@@ -176,7 +176,7 @@ impl RaftProtocol {
                 return true;
             };
             let (until, round) = *removed.notified.get_or_insert((now + timeout, next_round));
-            now < until && (progress.match_index < removed.since || removed.answered_round < round)
+            now < until && (progress.match_index < removed.since || removed.responded_round < round)
         });
         self.peers_changed |= leader.peers.len() < before;
     }

@@ -64,7 +64,7 @@ impl RaftProtocol {
 
     /// Returns whether the limits allow another uncommitted entry. A quorum may commit without this node's disk, so the
     /// entries that this node has yet to write are bounded too.
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         let limits = &self.config.limits;
         let RoleState::Leader(leader) = &self.role else { return false };
         leader.uncommitted.len() < limits.uncommitted_entries_max
@@ -175,7 +175,7 @@ impl RaftProtocol {
         }
         let Some((leader, sender)) = self.as_leader() else { return };
         let Some(progress) = leader.peers.get_mut(&from).filter(|progress| progress.was_contacted()) else { return };
-        progress.record_answer(sender.now, &sender.config.timing);
+        progress.record_response(sender.now, &sender.config.timing);
         leader.activity.record(from, sender.now);
         match reply.outcome {
             AppendOutcome::Matched { through } => {
@@ -206,10 +206,10 @@ impl RaftProtocol {
             return;
         }
         let Some(progress) = leader.peers.get_mut(&from).filter(|progress| progress.was_contacted()) else { return };
-        progress.record_answer(sender.now, &sender.config.timing);
+        progress.record_response(sender.now, &sender.config.timing);
         leader.activity.record(from, sender.now);
         if let Some(removed) = &mut progress.removed {
-            removed.record_answer(reply.round);
+            removed.record_response(reply.round);
         }
         leader.reads.acknowledge(from, reply.round);
         let (me, quorums) = (sender.config.node, sender.membership.quorums().for_writes(sender.config.write_quorum));

@@ -97,7 +97,7 @@ pub(crate) struct Progress {
     /// When the peer last replied. Initially, this is when it became a peer.
     pub(crate) last_active: MonoTime,
     /// Whether the peer has replied in this term.
-    pub(crate) has_answered: bool,
+    pub(crate) has_responded: bool,
     /// The last commit index sent, or `None` if nothing was sent yet.
     pub(crate) sent_commit: Option<LogIndex>,
     /// The pending read of entries that this peer needs and that have left the cache.
@@ -116,16 +116,16 @@ pub(crate) struct RemovedPeer {
     /// heartbeats carry the commit.
     pub(crate) notified: Option<(MonoTime, u64)>,
     /// The last read round to which the peer has replied.
-    pub(crate) answered_round: u64,
+    pub(crate) responded_round: u64,
 }
 
 impl RemovedPeer {
     pub(crate) fn new(member: &Member, since: LogIndex) -> RemovedPeer {
-        RemovedPeer { member: member.clone(), since, notified: None, answered_round: 0 }
+        RemovedPeer { member: member.clone(), since, notified: None, responded_round: 0 }
     }
 
-    pub(crate) fn record_answer(&mut self, round: u64) {
-        self.answered_round = self.answered_round.max(round);
+    pub(crate) fn record_response(&mut self, round: u64) {
+        self.responded_round = self.responded_round.max(round);
     }
 }
 
@@ -165,7 +165,7 @@ pub(crate) struct FollowerState {
     /// The highest commit index that the leader has sent.
     pub(crate) leader_commit: LogIndex,
     /// The last read round to which this node has replied.
-    pub(crate) answered_round: u64,
+    pub(crate) responded_round: u64,
     /// Whether an acknowledgement up to `verified` is due with the next output.
     pub(crate) ack_pending: bool,
     /// Whether this node has delayed its next campaign for a candidate that it does not know as a voter.
@@ -184,7 +184,7 @@ impl Progress {
             in_flight: InFlight::default(),
             lost: VecDeque::new(),
             last_active: now,
-            has_answered: false,
+            has_responded: false,
             sent_commit: None,
             pending_read: None,
             removed: None,
@@ -196,11 +196,11 @@ impl Progress {
         self.sent_commit.is_some()
     }
 
-    pub(crate) fn record_answer(&mut self, now: MonoTime, timing: &Timing) {
+    pub(crate) fn record_response(&mut self, now: MonoTime, timing: &Timing) {
         if self.is_inactive(now, timing) {
             self.in_flight.ask_soon();
         }
-        (self.last_active, self.has_answered) = (now, true);
+        (self.last_active, self.has_responded) = (now, true);
     }
 
     /// Returns whether the peer has not replied for an election timeout. An inactive peer is only sent heartbeats.
@@ -219,7 +219,7 @@ impl Progress {
     /// Returns the range of entries to send next, for a log that ends at `last`. Lost entries are sent even if the
     /// limits are reached: they replace messages that were in flight, and the peer can acknowledge nothing after them.
     pub(crate) fn unsent(&self, last: LogIndex, limits: &Limits) -> Option<(LogIndex, LogIndex)> {
-        let has_new = self.next_index <= last && self.in_flight.has_room(limits);
+        let has_new = self.next_index <= last && self.in_flight.has_capacity(limits);
         self.lost.front().copied().or(has_new.then_some((self.next_index, last)))
     }
 

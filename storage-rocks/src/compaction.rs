@@ -40,25 +40,25 @@ impl Generation {
         Ok(deleted_bytes > self.property(family, "rocksdb.live-blob-file-size")? / bytes_per_deleted_byte)
     }
 
-    /// Removes deleted records from each table whose compaction fits into `room_bytes`, along with the value files that
+    /// Removes deleted records from each table whose compaction fits into `free_bytes`, along with the value files that
     /// contain only deleted values. `live_bytes` is an upper bound on the live records of any table.
-    pub(crate) fn compact(&self, room_bytes: u64, live_bytes: u64) -> Result<(), StorageError> {
+    pub(crate) fn compact(&self, free_bytes: u64, live_bytes: u64) -> Result<(), StorageError> {
         for family in self.families() {
             let sorted_bytes = self.property(family, "rocksdb.live-sst-files-size")?;
-            if sorted_bytes > 0 && sorted_bytes.min(live_bytes).min(COMPACTION_BYTES_MAX) <= room_bytes {
+            if sorted_bytes > 0 && sorted_bytes.min(live_bytes).min(COMPACTION_BYTES_MAX) <= free_bytes {
                 self.compact_family(family, 0.0)?;
             }
         }
         Ok(())
     }
 
-    /// Rewrites as many of the oldest value files as fit into `room_bytes`, dropping their deleted values. Returns
+    /// Rewrites as many of the oldest value files as fit into `free_bytes`, dropping their deleted values. Returns
     /// false if no file fits, or if too little is deleted.
-    pub(crate) fn rewrite_values(&self, room_bytes: u64) -> Result<bool, StorageError> {
+    pub(crate) fn rewrite_values(&self, free_bytes: u64) -> Result<bool, StorageError> {
         let file_bytes = FileSizes::of(self.path()).largest_value_file_bytes.max(1);
         for family in self.families() {
             let sorted_bytes = self.property(family, "rocksdb.live-sst-files-size")?;
-            let fitting = room_bytes.saturating_sub(sorted_bytes) / file_bytes;
+            let fitting = free_bytes.saturating_sub(sorted_bytes) / file_bytes;
             if fitting > 0 && self.has_deleted_values(family, BYTES_PER_DELETED_BYTE)? {
                 self.rewrite_oldest_values(family, fitting)?;
                 return Ok(true);
@@ -67,16 +67,16 @@ impl Generation {
         Ok(false)
     }
 
-    /// Rewrites every value file of the tables that have deleted values once, in steps that fit into `room_bytes`.
+    /// Rewrites every value file of the tables that have deleted values once, in steps that fit into `free_bytes`.
     /// Returns false if no file fits.
-    pub(crate) fn rewrite_all_values(&self, room_bytes: u64) -> Result<bool, StorageError> {
+    pub(crate) fn rewrite_all_values(&self, free_bytes: u64) -> Result<bool, StorageError> {
         let file_bytes = FileSizes::of(self.path()).largest_value_file_bytes.max(1);
         for family in self.families() {
             // Files that are written meanwhile do not count, or this would never end under load.
             let mut files_left = self.property(family, "rocksdb.num-blob-files")?;
             while files_left > 0 && self.property(family, "rocksdb.live-blob-file-garbage-size")? > 0 {
                 let sorted_bytes = self.property(family, "rocksdb.live-sst-files-size")?;
-                let fitting = room_bytes.saturating_sub(sorted_bytes) / file_bytes;
+                let fitting = free_bytes.saturating_sub(sorted_bytes) / file_bytes;
                 if fitting == 0 {
                     return Ok(false);
                 }

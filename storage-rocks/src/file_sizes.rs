@@ -39,9 +39,9 @@ impl FileSizes {
         self.sorted_bytes.min(COMPACTION_BYTES_MAX)
     }
 
-    /// Returns the background compaction that fits into `room_bytes` of free space.
-    pub(crate) fn background_within(self, room_bytes: u64) -> Background {
-        match room_bytes.checked_sub(self.compaction_bytes()) {
+    /// Returns the background compaction that fits into `free_bytes` of free space.
+    pub(crate) fn background_within(self, free_bytes: u64) -> Background {
+        match free_bytes.checked_sub(self.compaction_bytes()) {
             None => Background::Nothing,
             Some(left) if left < self.value_bytes => Background::SortedFiles,
             Some(_) => Background::AllFiles,
@@ -70,7 +70,7 @@ mod tests {
     #[test]
     fn background_work_stops_before_it_could_fill_the_disk() {
         let sizes = FileSizes { sorted_bytes: 10, value_bytes: 100, largest_value_file_bytes: 1 };
-        let allowed = [9, 109, 110].map(|room_bytes| sizes.background_within(room_bytes));
+        let allowed = [9, 109, 110].map(|free_bytes| sizes.background_within(free_bytes));
         assert_eq!(allowed, [Background::Nothing, Background::SortedFiles, Background::AllFiles]);
     }
 }

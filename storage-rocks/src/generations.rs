@@ -90,8 +90,8 @@ impl Generation {
             }
         }
         // Compactions begin immediately, and opening the log needs free space too.
-        let room_bytes = files::file_system(path.parent().unwrap_or(&path))?.available_bytes / 2;
-        let background = FileSizes::of(&path).background_within(room_bytes);
+        let free_bytes = files::file_system(path.parent().unwrap_or(&path))?.available_bytes / 2;
+        let background = FileSizes::of(&path).background_within(free_bytes);
         let db = DB::open_cf_descriptors(&options, &path, settings::table_families(names, memory_bytes, background))
             .map_err(|source| open_error(&path, "open the tables", source))?;
         let generation = Generation {
@@ -109,9 +109,9 @@ impl Generation {
     /// Opens the tables read-only. A missing table reads as empty: a node that was killed during its first start
     /// may lack some tables.
     pub(crate) fn open_to_read(path: &Path, names: &Arc<[String]>) -> Result<Generation, StorageError> {
-        let mut present = list_tables(path)?;
-        present.retain(|name| names.contains(name));
-        let families = settings::table_families(&present, MEMORY_BYTES_DEFAULT, Background::Nothing);
+        let mut current = list_tables(path)?;
+        current.retain(|name| names.contains(name));
+        let families = settings::table_families(&current, MEMORY_BYTES_DEFAULT, Background::Nothing);
         let mut options = settings::tables_open(MEMORY_BYTES_DEFAULT);
         options.set_max_open_files(READ_ONLY_FILES_MAX);
         let db = DB::open_cf_descriptors_read_only(&options, path, families, false)

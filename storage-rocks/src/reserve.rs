@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_reserve_takes_blocks_without_content_if_there_is_room_and_returns_them() {
+    fn the_reserve_takes_blocks_without_content_if_there_is_space_and_returns_them() {
         let directory = tempfile::TempDir::new().unwrap();
         let reserve = Reserve::open(directory.path(), 0).unwrap();
         let disk = FileSystem { size_bytes: 4 << 20, available_bytes: 4 << 20 };

@@ -129,10 +129,10 @@ impl RocksSnapshots {
     /// Fails like [`check_export`], or with an I/O error. The part that was received is then deleted.
     pub fn import(&self, mut input: impl Read) -> Result<SnapshotManifest, StorageError> {
         let snapshot = archive::read_header(&mut input)?;
-        let present = self.receive(&snapshot)?;
+        let current = self.receive(&snapshot)?;
         let read = archive::read_files(&snapshot, &mut input, &mut |offset, bytes| {
             // Bytes that were received earlier are read again, to verify the file.
-            let skip = usize::try_from(present.saturating_sub(offset)).unwrap_or(usize::MAX).min(bytes.len());
+            let skip = usize::try_from(current.saturating_sub(offset)).unwrap_or(usize::MAX).min(bytes.len());
             if skip < bytes.len() {
                 self.append(snapshot.id, offset + skip as u64, &bytes[skip..])?;
             }

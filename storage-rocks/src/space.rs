@@ -34,8 +34,8 @@ impl RocksStore {
         drop(reserve);
         let live = self.tables().live();
         let (tables, log) = (FileSizes::of(live.path()), FileSizes::of(&self.path.join(directory::LOG)));
-        let room_bytes = disk.available_bytes.saturating_sub(margin_bytes / 2);
-        if let Err(error) = live.set_background(tables.background_within(room_bytes)) {
+        let free_bytes = disk.available_bytes.saturating_sub(margin_bytes / 2);
+        if let Err(error) = live.set_background(tables.background_within(free_bytes)) {
             tracing::warn!(%error, "cannot adapt compaction to the free disk space");
         }
         Ok(DiskSpace {
@@ -80,7 +80,7 @@ impl RocksStore {
     /// Fails if the disk cannot be measured or RocksDB reports an error.
     pub fn compact_tables(&self, live_bytes: u64) -> Result<(), StorageError> {
         self.snapshots().discard_unpinned();
-        self.tables().live().compact(self.compaction_room_bytes()?, live_bytes)
+        self.tables().live().compact(self.compaction_space_bytes()?, live_bytes)
     }
 
     /// Frees the space of some deleted large values that [`RocksStore::compact_tables`] left behind. Returns whether
@@ -89,7 +89,7 @@ impl RocksStore {
     /// # Errors
     /// Fails if the disk cannot be measured or RocksDB reports an error.
     pub fn rewrite_values(&self) -> Result<bool, StorageError> {
-        self.tables().live().rewrite_values(self.compaction_room_bytes()?)
+        self.tables().live().rewrite_values(self.compaction_space_bytes()?)
     }
 
     /// Removes all deleted large values that [`RocksStore::compact_tables`] left behind, however few they are. Returns
@@ -98,11 +98,11 @@ impl RocksStore {
     /// # Errors
     /// Fails if the disk cannot be measured or RocksDB reports an error.
     pub fn rewrite_all_values(&self) -> Result<bool, StorageError> {
-        self.tables().live().rewrite_all_values(self.compaction_room_bytes()?)
+        self.tables().live().rewrite_all_values(self.compaction_space_bytes()?)
     }
 
     /// Returns the space that a manual compaction may use. A quarter of the free space is left for writes to the log.
-    fn compaction_room_bytes(&self) -> Result<u64, StorageError> {
+    fn compaction_space_bytes(&self) -> Result<u64, StorageError> {
         Ok(files::file_system(&self.path)?.available_bytes / 4 * 3)
     }
 }

@@ -151,8 +151,8 @@ pub(crate) fn follow(
                 start = offset + at;
             }
             at += HEADER_BYTES + length;
-            let room = HEAD_BYTES_MAX - head.len();
-            head.extend_from_slice(&part[..part.len().min(room)]);
+            let capacity = HEAD_BYTES_MAX - head.len();
+            head.extend_from_slice(&part[..part.len().min(capacity)]);
             if (kind == 1 || kind == 4)
                 && let Some(mark) = head.get(BATCH_HEADER_BYTES..).and_then(parse_mark)
                 && visit(mark, start..offset + at).is_break()

@@ -96,8 +96,8 @@ impl Rejections {
         }
         let Some(peer) = peer else { return };
         self.last.send_if_modified(|last| {
-            let room = last.len() < ENTRIES_MAX || last.contains_key(&peer);
-            room && last.insert(peer, rejection.clone()).as_ref() != Some(rejection)
+            let capacity = last.len() < ENTRIES_MAX || last.contains_key(&peer);
+            capacity && last.insert(peer, rejection.clone()).as_ref() != Some(rejection)
         });
     }
 

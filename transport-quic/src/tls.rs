@@ -121,14 +121,14 @@ impl NodeTls {
         &self.pem
     }
 
-    /// Checks that a running node can change from `present` to this certificate.
+    /// Checks that a running node can change from `current` to this certificate.
     ///
     /// # Errors
     /// Fails if this certificate has another name, is not valid now, or was not signed by a CA in its `ca.pem`.
-    pub fn check_replaces(&self, present: &NodeTls) -> Result<(), TransportError> {
-        if self.name() != present.name() {
+    pub fn check_replaces(&self, current: &NodeTls) -> Result<(), TransportError> {
+        if self.name() != current.name() {
             return Err(TransportError::NameChanged {
-                expected: present.name().to_string(),
+                expected: current.name().to_string(),
                 found: self.name().to_string(),
             });
         }

@@ -31,7 +31,7 @@ const TICKS_MAX: usize = 8;
 
 /// Engines in one thread.
 pub(crate) struct Cluster<E: Engine> {
-    nodes: Vec<Node<E>>,
+    nodes: Vec<SteppedNode<E>>,
     in_flight: VecDeque<(NodeId, NodeId, E::Message)>,
     /// Time passes only in [`tick_until`](Self::tick_until).
     now: MonoTime,
@@ -44,7 +44,7 @@ pub(crate) struct Cluster<E: Engine> {
     rejected: u64,
 }
 
-struct Node<E: Engine> {
+struct SteppedNode<E: Engine> {
     core: Core<E>,
     applied_bytes: u64,
 }
@@ -178,7 +178,7 @@ impl<E: Engine> Cluster<E> {
         let membership = initial_members(voters);
         let nodes = (1..=voters).map(NodeId).map(|node| {
             let engine = E::recover(config(node), Recovered::blank(membership.clone()), START).unwrap();
-            Node { core: Core::new(engine, LogIndex::ZERO), applied_bytes: 0 }
+            SteppedNode { core: Core::new(engine, LogIndex::ZERO), applied_bytes: 0 }
         });
         let mut cluster = Cluster {
             nodes: nodes.collect(),
@@ -256,7 +256,7 @@ impl<E: Engine> Cluster<E> {
         self.nodes[node.0 as usize - 1].core.step(self.now, input);
     }
 
-    fn node(&self, node: NodeId) -> &Node<E> {
+    fn node(&self, node: NodeId) -> &SteppedNode<E> {
         &self.nodes[node.0 as usize - 1]
     }
 }

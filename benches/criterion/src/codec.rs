@@ -8,7 +8,7 @@ use criterion::measurement::WallTime;
 use criterion::{BenchmarkGroup, BenchmarkId, Criterion, Throughput};
 use kv_api::{Command, Expect, Reply, SessionId, SessionTag};
 use kv_client::wire::{
-    Answer, ClientAnswer, ClientRequest, FrameReader, Request, Requests, ServerMessage, append_frame,
+    ClientRequest, ClientResponse, FrameReader, Request, Requests, Response, ServerMessage, append_frame,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -93,6 +93,6 @@ fn client_frames(criterion: &mut Criterion) {
     };
     let requests = Requests { timeout_ms: 5_000, requests: (1..=TOGETHER).map(put).collect() };
     framed(criterion, "client-64-puts", &requests);
-    let written = |id| ClientAnswer { id, answer: Answer::Reply(Reply::Written { version: 1, revision: id }) };
-    framed(criterion, "client-64-answers", &ServerMessage::Answers((1..=TOGETHER).map(written).collect()));
+    let written = |id| ClientResponse { id, response: Response::Reply(Reply::Written { version: 1, revision: id }) };
+    framed(criterion, "client-64-answers", &ServerMessage::Responses((1..=TOGETHER).map(written).collect()));
 }

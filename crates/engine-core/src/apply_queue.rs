@@ -141,8 +141,8 @@ impl ApplyQueue {
         // Drop the cached entries that were already emitted from a log read.
         self.cache.evict(0, self.emitted.next());
         while self.emitted < ready && self.unapplied_bytes < limits.unapplied_bytes_max && !self.reading {
-            let (next, room) = (self.emitted.next(), limits.unapplied_bytes_max - self.unapplied_bytes);
-            let entries = self.cache.pop_run(next, ready, room);
+            let (next, capacity) = (self.emitted.next(), limits.unapplied_bytes_max - self.unapplied_bytes);
+            let entries = self.cache.pop_run(next, ready, capacity);
             if entries.is_empty() {
                 self.reading = true;
                 self.last_read = LogReadId(self.last_read.0 + 1);

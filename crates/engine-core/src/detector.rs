@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_loses_its_quorum_one_timeout_after_the_last_answers() {
+    fn a_leader_loses_its_quorum_one_timeout_after_the_last_responses() {
         let voters: BTreeSet<NodeId> = (1..=5).map(NodeId).collect();
         let none = BTreeSet::new();
         let quorums = Quorums::new(&voters, &none);

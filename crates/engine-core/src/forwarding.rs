@@ -200,7 +200,7 @@ impl ForwardQueue {
     }
 
     /// Handles the leader's response to reads. Yields only the reads that were still waiting.
-    pub fn answered(&mut self, ready: Vec<ReadReady>) -> impl Iterator<Item = ReadReady> + '_ {
+    pub fn responded(&mut self, ready: Vec<ReadReady>) -> impl Iterator<Item = ReadReady> + '_ {
         ready.into_iter().filter(|read| self.awaited.remove(&read.id).is_some())
     }
 

@@ -96,7 +96,7 @@ impl SentMessage {
 
 impl InFlight {
     /// Returns whether another message may be sent: both the message count and the bytes are below their limits.
-    pub fn has_room(&self, limits: &Limits) -> bool {
+    pub fn has_capacity(&self, limits: &Limits) -> bool {
         self.messages.len() < limits.inflight_messages_max && self.bytes < limits.inflight_bytes_max
     }
 
@@ -203,15 +203,15 @@ mod tests {
     fn messages_and_bytes_are_bounded() {
         let limits = Limits { inflight_messages_max: 3, inflight_bytes_max: 100, ..Limits::default() };
         let mut flight = in_flight(&[(1, 1), (2, 2)]);
-        assert!(flight.has_room(&limits));
+        assert!(flight.has_capacity(&limits));
         flight.sent(LogIndex(3), LogIndex(3), 10, at(3));
-        assert!(!flight.has_room(&limits), "three messages");
+        assert!(!flight.has_capacity(&limits), "three messages");
         flight.acknowledged(LogIndex::ZERO, LogIndex(2), at(4));
-        assert!(flight.has_room(&limits));
+        assert!(flight.has_capacity(&limits));
         flight.sent(LogIndex(4), LogIndex(4), 95, at(5));
-        assert!(!flight.has_room(&limits), "105 bytes");
+        assert!(!flight.has_capacity(&limits), "105 bytes");
         flight.acknowledged(LogIndex(4), LogIndex(4), at(6));
-        assert!(flight.has_room(&limits) && !flight.is_empty());
+        assert!(flight.has_capacity(&limits) && !flight.is_empty());
     }
 
     #[test]
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn the_answer_to_a_part_of_a_message_does_not_acknowledge_the_rest() {
+    fn the_response_to_a_part_of_a_message_does_not_acknowledge_the_rest() {
         let mut flight = in_flight(&[(1, 10)]);
         flight.acknowledged(LogIndex(6), LogIndex(10), at(2));
         flight.acknowledged(LogIndex(2), LogIndex(3), at(2));

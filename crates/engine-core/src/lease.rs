@@ -281,7 +281,7 @@ mod tests {
             Fixture { lease, voters, none }
         }
 
-        fn answered(&mut self, node: NodeId, round: u64, grant_ms: u64) {
+        fn responded(&mut self, node: NodeId, round: u64, grant_ms: u64) {
             let quorums = Quorums::new(&self.voters, &self.none);
             self.lease.record_grant((node, round), Duration::from_millis(grant_ms), ME, quorums);
         }
@@ -306,7 +306,7 @@ mod tests {
         let mut fixture = Fixture::with_voters(3);
         fixture.lease.round_started(1, at(1_000));
         assert!(!fixture.lease.is_valid(at(1_000)), "no voter has answered");
-        fixture.answered(TWO, 1, 100);
+        fixture.responded(TWO, 1, 100);
         assert!(fixture.lease.is_valid(at(1_098)), "0.99 / 1.01 of 100 ms are 98.02 ms");
         assert!(!fixture.lease.is_valid(at(1_099)));
     }
@@ -315,12 +315,12 @@ mod tests {
     fn a_lease_needs_grants_from_a_quorum() {
         let mut fixture = Fixture::with_voters(5);
         fixture.lease.round_started(1, at(1_000));
-        fixture.answered(TWO, 1, 100);
-        fixture.answered(THREE, 1, 0);
-        fixture.answered(NodeId(9), 1, 100);
+        fixture.responded(TWO, 1, 100);
+        fixture.responded(THREE, 1, 0);
+        fixture.responded(NodeId(9), 1, 100);
         assert!(!fixture.lease.is_valid(at(1_002)), "one answer has no grant, and one is not from a voter");
         fixture.lease.round_started(2, at(1_050));
-        fixture.answered(NodeId(4), 2, 100);
+        fixture.responded(NodeId(4), 2, 100);
         assert!(
             fixture.lease.is_valid(at(1_097)) && !fixture.lease.is_valid(at(1_099)),
             "it ends with the earlier of the two"
@@ -331,7 +331,7 @@ mod tests {
     fn a_shorter_grant_gives_a_shorter_lease() {
         let mut fixture = Fixture::with_voters(3);
         fixture.lease.round_started(1, at(1_000));
-        fixture.answered(TWO, 1, 50);
+        fixture.responded(TWO, 1, 50);
         assert!(fixture.lease.is_valid(at(1_049)) && !fixture.lease.is_valid(at(1_050)));
     }
 
@@ -344,11 +344,11 @@ mod tests {
     fn a_lease_that_was_given_up_does_not_return() {
         let mut fixture = Fixture::with_voters(3);
         fixture.lease.round_started(1, at(1_000));
-        fixture.answered(TWO, 1, 100);
+        fixture.responded(TWO, 1, 100);
         fixture.lease.give_up();
         assert!(!fixture.lease.is_valid(at(1_002)));
         fixture.lease.round_started(2, at(1_010));
-        fixture.answered(TWO, 2, 100);
+        fixture.responded(TWO, 2, 100);
         assert!(!fixture.lease.is_valid(at(1_012)));
     }
 
@@ -359,9 +359,9 @@ mod tests {
             fixture.lease.round_started(round, MonoTime::from_micros(1_000_000 + 10 * round));
         }
         assert!(fixture.lease.starts.len() <= STARTS_PER_TIMEOUT as usize + 1);
-        fixture.answered(TWO, 100_000, 100);
+        fixture.responded(TWO, 100_000, 100);
         assert!(fixture.lease.is_valid(at(2_096)) && !fixture.lease.is_valid(at(2_099)));
-        fixture.answered(THREE, 5, 100);
+        fixture.responded(THREE, 5, 100);
         assert!(!fixture.lease.is_valid(at(2_099)), "a round from long ago has no start time");
     }
 

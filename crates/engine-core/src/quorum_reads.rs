@@ -345,10 +345,10 @@ mod tests {
     fn the_read_index_is_the_lowest_maximum_over_a_quorum() {
         let voters = voters(&[1, 2, 3, 4, 5]);
         for case in 0..4_u64.pow(5) {
-            let answer = |at: u64| (case / 4_u64.pow(at as u32)) % 4;
+            let response = |at: u64| (case / 4_u64.pow(at as u32)) % 4;
             // The value 3 stands for a missing report.
             let given: Vec<(NodeId, LogIndex)> =
-                (0..5).filter(|at| answer(*at) < 3).map(|at| (NodeId(at + 1), LogIndex(answer(at)))).collect();
+                (0..5).filter(|at| respond(*at) < 3).map(|at| (NodeId(at + 1), LogIndex(respond(at)))).collect();
             let subsets = (0_u32..1 << given.len()).map(|subset| {
                 (0..given.len()).filter(|bit| subset & (1 << bit) != 0).map(|bit| given[bit].1).collect::<Vec<_>>()
             });

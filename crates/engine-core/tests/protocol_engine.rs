@@ -14,7 +14,7 @@ use engine_core::EngineMessage;
 use engine_core::forwarding::{AdminRequest, Forwarded, Proposal};
 use engine_core::log_writer::LogWriter;
 use serde::{Deserialize, Serialize};
-use testkit::node::{Disk, Node, ballot, config, members, request, voters};
+use testkit::node::{Disk, ProtocolNode, ballot, config, members, request, voters};
 
 /// A protocol that changes its leader, commit index and read index on request.
 #[derive(Debug)]
@@ -128,7 +128,7 @@ impl Protocol for Scripted {
     }
 }
 
-type Tested = Node<Scripted>;
+type Tested = ProtocolNode<Scripted>;
 
 fn leader() -> Tested {
     let mut node = Tested::blank(1);
@@ -315,7 +315,7 @@ fn reads_of_one_mode_share_a_batch() {
 }
 
 #[test]
-fn a_forwarded_read_is_answered_or_rejected_at_its_origin() {
+fn a_forwarded_read_is_served_or_rejected_at_its_origin() {
     let mut node = leader();
     let ballot = node.ballot();
     let read = |sequence| Forwarded::Read { ballot, mode: ReadMode::Index, ids: vec![request(2, sequence)] };
@@ -329,7 +329,7 @@ fn a_forwarded_read_is_answered_or_rejected_at_its_origin() {
 }
 
 #[test]
-fn a_follower_repeats_an_unanswered_read() {
+fn a_follower_repeats_an_outstanding_read() {
     let mut node = follower();
     node.step(Input::Read { id: request(2, 1), mode: ReadMode::Lease });
     let read = (1, Forwarded::Read { ballot: ballot(5, 1), mode: ReadMode::Lease, ids: vec![request(2, 1)] });

@@ -21,7 +21,7 @@ use crate::consistency_check::{AppliedHash, batch_max};
 use crate::counters::Counters;
 use crate::early_reply::WantedReplies;
 use crate::error::{FatalError, PartError, fatal};
-use crate::pending::{Answer, Pending};
+use crate::pending::{Pending, Response};
 use crate::transfer_task::TransferTask;
 use crate::watchdog::{Iteration, Watchdog};
 
@@ -196,11 +196,11 @@ impl Applier {
         assert!(count > 0 && count <= entries.len(), "{count} replies for {} entries", entries.len());
         let applied = self.record_applied(count, entries[count - 1].index)?;
         self.wanted_replies.send(&*self.transport, entries, &replies);
-        let answers = entries.iter().zip(replies).filter_map(|(entry, reply)| {
+        let responses = entries.iter().zip(replies).filter_map(|(entry, reply)| {
             let id = entry.payload.request_id()?;
-            Some((id, Answer::Applied(Applied { index: entry.index, reply })))
+            Some((id, Response::Applied(Applied { index: entry.index, reply })))
         });
-        self.pending.answer(answers);
+        self.pending.respond(responses);
         Ok((count, applied))
     }
 

@@ -36,7 +36,7 @@ use crate::early_reply::{EarlyReplyMessage, WantedReplies};
 use crate::error::FatalError;
 use crate::log_summary::LogSummary;
 use crate::message::ReplicaMessage;
-use crate::pending::{Answer, Pending};
+use crate::pending::{Pending, Response};
 use crate::receiver::{PeerContent, PeerMessage};
 use crate::role_metrics;
 use crate::snapshots::SnapshotHandle;
@@ -211,7 +211,7 @@ impl<E: Engine> Driver<E> {
             match &input {
                 Input::Persisted { write } => self.backlog.persisted(*write),
                 Input::Propose { id, .. } if self.backlog.bytes > BACKLOG_BYTES_MAX => {
-                    self.pending.answer([(*id, Answer::Rejected(Rejection::Busy))]);
+                    self.pending.respond([(*id, Response::Rejected(Rejection::Busy))]);
                     continue;
                 }
                 _ => {}
@@ -344,7 +344,7 @@ impl<E: Engine> Driver<E> {
             EarlyReplyMessage::Wanted(id) if id.origin == from => self.shared.wanted_replies.add(id),
             EarlyReplyMessage::Wanted(_) => {}
             EarlyReplyMessage::Reply { id, index, reply } => {
-                self.pending.answer([(id, Answer::Applied(Applied { index, reply: reply.0 }))]);
+                self.pending.respond([(id, Response::Applied(Applied { index, reply: reply.0 }))]);
             }
         }
     }
@@ -404,8 +404,8 @@ impl<E: Engine> Driver<E> {
     /// Returns the engine's input after the log was trimmed to `base`, for an installed or a local snapshot.
     fn on_log_trimmed(&mut self, base: LogId) -> Input<E::Message> {
         tracing::debug!(base = base.index.0, "log trimmed");
-        let present = || self.core.engine().status().membership;
-        self.snapshots.installations.trimmed(base, present)
+        let current = || self.core.engine().status().membership;
+        self.snapshots.installations.trimmed(base, current)
     }
 
     /// Converts a client's request to an input, if the engine needs one.
@@ -501,12 +501,12 @@ impl<E: Engine> ActionHandler<E::Message> for Driver<E> {
 
     fn serve(&mut self, reads: Vec<RequestId>) -> Result<(), FatalError> {
         let applied = self.core.applied();
-        self.pending.answer(reads.into_iter().map(|id| (id, Answer::Ready(applied))));
+        self.pending.respond(reads.into_iter().map(|id| (id, Response::Ready(applied))));
         Ok(())
     }
 
     fn reject(&mut self, rejected: Vec<Rejected>) -> Result<(), FatalError> {
-        self.pending.answer(rejected.into_iter().map(|rejected| (rejected.id, Answer::Rejected(rejected.reason))));
+        self.pending.respond(rejected.into_iter().map(|rejected| (rejected.id, Response::Rejected(rejected.reason))));
         Ok(())
     }
 

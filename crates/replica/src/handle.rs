@@ -29,7 +29,7 @@ use crate::digest_worker::DigestReply;
 use crate::driver::{Request, SharedStatus, StatusSnapshot};
 use crate::error::FatalError;
 use crate::log_summary::{LogSummary, ReportedLog};
-use crate::pending::{Answer, Awaits, Pending};
+use crate::pending::{Awaits, Pending, Response};
 
 /// The pause before a rejected request is repeated, unless the leader changes first. The node that rejected it may
 /// still follow a leader that has stepped down.
@@ -112,10 +112,10 @@ impl Replica {
         abandoned: impl Future<Output = ()>,
         awaits: Awaits,
         request: impl FnOnce(RequestId) -> Request,
-    ) -> Result<Option<Answer>, RequestError> {
-        let (id, answer) = match self.pending.register(awaits) {
+    ) -> Result<Option<Response>, RequestError> {
+        let (id, response) = match self.pending.register(awaits) {
             Ok(registered) => registered,
-            Err(Answer::Rejected(reason)) => return Err(reason.into()),
+            Err(Response::Rejected(reason)) => return Err(reason.into()),
             Err(_) => return Err(self.stopped_error()),
         };
         let _guard = RemoveOnDrop { pending: &self.pending, id };
@@ -125,8 +125,8 @@ impl Replica {
             Err(mpsc::error::TrySendError::Closed(_)) => return Err(self.stopped_error()),
         }
         tokio::select! {
-            answered = timeout_at(deadline, answer) => match answered {
-                Ok(Ok(answer)) => Ok(Some(answer)),
+            responded = timeout_at(deadline, response) => match responded {
+                Ok(Ok(response)) => Ok(Some(response)),
                 Ok(Err(_)) => Err(self.stopped_error()),
                 Err(_) => Ok(None),
             },
@@ -143,7 +143,7 @@ impl Replica {
         attempt_timeout: Duration,
         awaits: Awaits,
         request: impl Fn(RequestId) -> Request,
-    ) -> Result<Option<Answer>, RequestError> {
+    ) -> Result<Option<Response>, RequestError> {
         self.request_with_retries(deadline, attempt_timeout, awaits, OnNewLeader::GiveUp, request).await
     }
 
@@ -155,7 +155,7 @@ impl Replica {
         awaits: Awaits,
         on_new_leader: OnNewLeader,
         request: impl Fn(RequestId) -> Request,
-    ) -> Result<Option<Answer>, RequestError> {
+    ) -> Result<Option<Response>, RequestError> {
         let mut role = self.shared.role.subscribe();
         let mut leader_deadline = None;
         loop {
@@ -172,7 +172,7 @@ impl Replica {
                 tokio::select! { () = lost_with_leader => {}, () = tokio::time::sleep(attempt_timeout) => {} }
             };
             match self.request_once(deadline, abandoned, awaits, &request).await? {
-                Some(Answer::Rejected(reason @ (Rejection::NoLeader | Rejection::NotLeader { .. }))) => {
+                Some(Response::Rejected(reason @ (Rejection::NoLeader | Rejection::NotLeader { .. }))) => {
                     let now = Instant::now();
                     let until = *leader_deadline.get_or_insert((now + self.attempt_timeout).min(deadline));
                     // Try again after the pause, whatever ended it. The sender of roles lives as long as this handle.
@@ -181,7 +181,7 @@ impl Replica {
                         return Err(reason.into());
                     }
                 }
-                answer => return Ok(answer),
+                response => return Ok(response),
             }
         }
     }
@@ -195,7 +195,7 @@ impl Replica {
     ) -> Result<Applied, RequestError> {
         let since = Instant::now();
         match self.request_with_retries(since + timeout, timeout, Awaits::Entry, on_new_leader, request).await? {
-            Some(Answer::Applied(applied)) => Ok(applied),
+            Some(Response::Applied(applied)) => Ok(applied),
             other => Err(self.unexpected(other, since)),
         }
     }
@@ -223,11 +223,11 @@ impl Replica {
     }
 
     /// Converts an unexpected outcome to an error.
-    pub(crate) fn unexpected(&self, answer: Option<Answer>, since: Instant) -> RequestError {
-        match answer {
-            Some(Answer::Rejected(reason)) => reason.into(),
-            Some(Answer::Stopped(reason)) => RequestError::Stopped { reason },
-            Some(Answer::Applied(_) | Answer::Ready(_) | Answer::Unknown) | None => {
+    pub(crate) fn unexpected(&self, response: Option<Response>, since: Instant) -> RequestError {
+        match response {
+            Some(Response::Rejected(reason)) => reason.into(),
+            Some(Response::Stopped(reason)) => RequestError::Stopped { reason },
+            Some(Response::Applied(_) | Response::Ready(_) | Response::Unknown) | None => {
                 RequestError::Unknown { waited_ms: millis(since.elapsed()) }
             }
         }
@@ -238,9 +238,9 @@ impl Replica {
 async fn leader_replaced(mut role: watch::Receiver<RoleChange>) {
     // Borrow only once. A second borrow would queue behind the engine's task, which may be waiting for the first borrow
     // to release the lock: a deadlock.
-    let present = *role.borrow();
+    let current = *role.borrow();
     let elected = |role: &RoleChange| {
-        role.leader.is_some() && (role.leader, role.ballot.round) != (present.leader, present.ballot.round)
+        role.leader.is_some() && (role.leader, role.ballot.round) != (current.leader, current.ballot.round)
     };
     if role.wait_for(elected).await.is_err() {
         // The replica has stopped, and its shutdown fails all pending requests.
@@ -275,20 +275,20 @@ impl ReplicatedLog for Replica {
         let request = |id| Request::Read { id, mode };
         let mut needs_leader = mode != ReadMode::Quorum;
         loop {
-            let answer = if needs_leader {
+            let response = if needs_leader {
                 self.request_leader(deadline, timeout, awaits, request).await?
             } else {
                 self.request_once(deadline, std::future::pending(), awaits, request).await?
             };
-            match answer {
-                Some(Answer::Ready(index)) => return Ok(index),
-                Some(Answer::Applied(applied)) => return Ok(applied.index),
+            match response {
+                Some(Response::Ready(index)) => return Ok(index),
+                Some(Response::Applied(applied)) => return Ok(applied.index),
                 // The cluster has switched to an engine without quorum reads.
-                Some(Answer::Rejected(Rejection::NoLeader | Rejection::NotLeader { .. })) => needs_leader = true,
+                Some(Response::Rejected(Rejection::NoLeader | Rejection::NotLeader { .. })) => needs_leader = true,
                 // The leader has changed, or a snapshot has replaced the read's entry. Repeat the read.
-                Some(Answer::Unknown) | None if Instant::now() < deadline => {}
+                Some(Response::Unknown) | None if Instant::now() < deadline => {}
                 // A read changes nothing, so its outcome is never unknown: it lacked a quorum.
-                Some(Answer::Unknown) | None => {
+                Some(Response::Unknown) | None => {
                     return Err(Rejection::NoQuorum { waited_ms: millis(since.elapsed()) }.into());
                 }
                 other => return Err(self.unexpected(other, since)),
@@ -450,8 +450,8 @@ mod tests {
             harness.set_role(led_by(3));
             let (again, mode) = harness.next_read().await;
             assert_eq!(mode, ReadMode::Index);
-            harness.answer(again, Answer::Ready(LogIndex(5)));
-            harness.answer(quorum_read, Answer::Ready(LogIndex(6)));
+            harness.respond(again, Response::Ready(LogIndex(5)));
+            harness.respond(quorum_read, Response::Ready(LogIndex(6)));
         });
         assert_eq!((by_leader, by_quorum), (Ok(LogIndex(5)), Ok(LogIndex(6))));
     }
@@ -462,7 +462,7 @@ mod tests {
         let reject = async {
             loop {
                 let Request::Propose { id, .. } = harness.next_request().await else { panic!("not a write") };
-                harness.answer(id, Answer::Rejected(Rejection::NoLeader));
+                harness.respond(id, Response::Rejected(Rejection::NoLeader));
             }
         };
         let since = Instant::now();

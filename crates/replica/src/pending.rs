@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 #[derive(Debug)]
-pub(crate) enum Answer {
+pub(crate) enum Response {
     Applied(Applied),
     /// The request may have been applied, or may yet be.
     Unknown,
@@ -38,7 +38,7 @@ pub(crate) struct Pending {
 
 #[derive(Default)]
 struct State {
-    waiting: HashMap<u64, (Awaits, oneshot::Sender<Answer>)>,
+    waiting: HashMap<u64, (Awaits, oneshot::Sender<Response>)>,
     stopped: Option<String>,
 }
 
@@ -49,14 +49,14 @@ impl Pending {
 
     /// Assigns an id to a request, and returns a receiver for its outcome. Fails if too many requests are pending or
     /// the replica has stopped.
-    pub(crate) fn register(&self, awaits: Awaits) -> Result<(RequestId, oneshot::Receiver<Answer>), Answer> {
+    pub(crate) fn register(&self, awaits: Awaits) -> Result<(RequestId, oneshot::Receiver<Response>), Response> {
         let (sender, receiver) = oneshot::channel();
         let mut state = self.state.lock();
         if let Some(reason) = &state.stopped {
-            return Err(Answer::Stopped(reason.clone()));
+            return Err(Response::Stopped(reason.clone()));
         }
         if state.waiting.len() >= self.requests_max {
-            return Err(Answer::Rejected(Rejection::Busy));
+            return Err(Response::Rejected(Rejection::Busy));
         }
         let sequence = self.next.fetch_add(1, Ordering::Relaxed);
         state.waiting.insert(sequence, (awaits, sender));
@@ -64,15 +64,15 @@ impl Pending {
     }
 
     /// Completes requests. Ignores unknown ids, and ids from other processes.
-    pub(crate) fn answer(&self, answers: impl IntoIterator<Item = (RequestId, Answer)>) {
+    pub(crate) fn respond(&self, responses: impl IntoIterator<Item = (RequestId, Response)>) {
         let mut state = self.state.lock();
-        for (id, answer) in answers {
+        for (id, response) in responses {
             if id.origin == self.node
                 && id.boot == self.boot
                 && let Some((_, sender)) = state.waiting.remove(&id.sequence)
             {
                 // The client may have given up.
-                let _ = sender.send(answer);
+                let _ = sender.send(response);
             }
         }
     }
@@ -82,7 +82,7 @@ impl Pending {
     pub(crate) fn fail_pending_entries(&self) {
         for (_, (_, sender)) in self.state.lock().waiting.extract_if(|_, (awaits, _)| *awaits == Awaits::Entry) {
             // The client may have given up.
-            let _ = sender.send(Answer::Unknown);
+            let _ = sender.send(Response::Unknown);
         }
     }
 
@@ -99,7 +99,7 @@ impl Pending {
         let mut state = self.state.lock();
         let reason = state.stopped.get_or_insert_with(|| reason.to_owned()).clone();
         for (_, (_, sender)) in state.waiting.drain() {
-            let _ = sender.send(Answer::Stopped(reason.clone()));
+            let _ = sender.send(Response::Stopped(reason.clone()));
         }
     }
 

@@ -202,7 +202,7 @@ mod tests {
     #[test]
     fn a_report_counts_by_the_configuration_of_the_next_slot_once_that_is_known() {
         let (old, new) = (voters(&[1, 2, 3]), voters(&[4, 5, 6]));
-        let answers = |given: &[(u64, u64)]| {
+        let responses = |given: &[(u64, u64)]| {
             let mut reads = QuorumReads::default();
             for (node, slot) in given {
                 reads.record_report(NodeId(*node), LogIndex(*slot), [&old, &new]);
@@ -210,7 +210,7 @@ mod tests {
             reads
         };
         let unaware = View { config_known_through: LogIndex(11), ..view_of(&old) };
-        let reads = answers(&[(1, 11), (2, 11), (3, 4)]);
+        let reads = responses(&[(1, 11), (2, 11), (3, 4)]);
         assert_eq!(reads.read_index(&unaware), None, "the configuration of 12 is not known");
         let aware = View {
             chosen_through: LogIndex(9),
@@ -220,7 +220,7 @@ mod tests {
             write_quorum: WriteQuorum::Majority,
         };
         assert_eq!(reads.read_index(&aware), None, "4, 5 and 6 decide 12, and have not answered");
-        assert_eq!(answers(&[(1, 11), (3, 4), (4, 14), (5, 13)]).read_index(&aware), Some(LogIndex(14)));
-        assert_eq!(answers(&[(1, 10), (3, 4)]).read_index(&aware), Some(LogIndex(10)), "1, 2 and 3 decide 11");
+        assert_eq!(responses(&[(1, 11), (3, 4), (4, 14), (5, 13)]).read_index(&aware), Some(LogIndex(14)));
+        assert_eq!(responses(&[(1, 10), (3, 4)]).read_index(&aware), Some(LogIndex(10)), "1, 2 and 3 decide 11");
     }
 }

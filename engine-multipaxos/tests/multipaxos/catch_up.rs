@@ -15,7 +15,7 @@ fn report(round: u64, follows_pages: bool) -> Message {
 }
 
 /// The requests that the node has sent: the source, and the first and last slot.
-fn requests(node: &mut Node) -> Vec<(u64, u64, u64)> {
+fn requests(node: &mut PaxosNode) -> Vec<(u64, u64, u64)> {
     let of_request = |(to, message)| match message {
         Message::LearnRequest(request) => Some((to, request.from.0, request.through.0)),
         _ => None,
@@ -24,17 +24,17 @@ fn requests(node: &mut Node) -> Vec<(u64, u64, u64)> {
 }
 
 /// Node 1 lacks 100 slots, has requested them from its leader 2, and may have three pages in flight.
-fn lagging(is_pipelined: bool) -> Node {
+fn lagging(is_pipelined: bool) -> PaxosNode {
     let mut settings = config(1);
     (settings.limits.message_bytes_max, settings.limits.inflight_bytes_max) = (700, 2_100);
     settings.options.set(&PIPELINED_CATCH_UP, OptionValue::Bool(is_pipelined));
-    let mut node = Node::on(settings, voters(&[1, 2, 3]), Disk::default());
+    let mut node = PaxosNode::on(settings, voters(&[1, 2, 3]), Disk::default());
     hear_leader(&mut node, 1);
     assert_eq!(requests(&mut node), [(2, 1, 100)]);
     node
 }
 
-fn hear_leader(node: &mut Node, intervals: u64) {
+fn hear_leader(node: &mut PaxosNode, intervals: u64) {
     for _ in 0..intervals {
         node.advance_clock(10);
         node.receive(2, heartbeat_without_accepts(ballot(1, 2), 100, 100, 1));
@@ -133,12 +133,12 @@ fn a_source_that_lacks_the_values_is_replaced_at_once() {
 #[test]
 fn a_source_reports_behind_its_pages_only_once_it_has_read_them() {
     let slots: Vec<(u64, u64)> = (1..=9).map(|slot| (slot, 2)).collect();
-    let mut source = Node::with_disk(2, disk(&slots, ballot(2, 9), 9));
+    let mut source = PaxosNode::with_disk(2, disk(&slots, ballot(2, 9), 9));
     source.receive(1, learn_request(1, 2));
     source.receive(1, learn_request(3, 4));
     source.receive(1, Message::LearnQuery(LearnQuery { round: 1 }));
     assert_eq!(source.sent_to(1), [report(1, false)]);
-    source.answer_log_reads();
+    source.serve_log_reads();
     assert_eq!(source.sent_to(1).len(), 2, "both pages");
     source.receive(1, Message::LearnQuery(LearnQuery { round: 2 }));
     assert_eq!(source.sent_to(1), [report(2, false), report(2, true)]);
@@ -149,7 +149,7 @@ fn a_source_that_cannot_send_a_snapshot_is_replaced_at_once() {
     let slots: Vec<(u64, u64)> = (1..=9).map(|slot| (slot, 2)).collect();
     let disk = Disk { applied: LogIndex(9), ..disk(&slots, ballot(2, 9), 9) };
     // The source does not know that node 1 is a member.
-    let mut source = Node::on(config(2), voters(&[2, 3, 4]), disk);
+    let mut source = PaxosNode::on(config(2), voters(&[2, 3, 4]), disk);
     source.trim(LogId { index: LogIndex(5), ballot: ballot(2, 9) });
     source.receive(1, learn_request(1, 100));
     assert_eq!(source.snapshots, []);

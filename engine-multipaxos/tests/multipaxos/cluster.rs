@@ -13,7 +13,7 @@ use crate::common::*;
 pub(crate) type Loss = Box<dyn Fn(u64, u64, &Message) -> bool>;
 
 pub(crate) struct Cluster {
-    pub(crate) nodes: Vec<Node>,
+    pub(crate) nodes: Vec<PaxosNode>,
     pub(crate) off: BTreeSet<u64>,
     pub(crate) loses: Loss,
     /// The entries that each node has applied.
@@ -28,7 +28,7 @@ impl Cluster {
         let node = |id| {
             let mut config = config(id);
             tune(&mut config);
-            Node::on(config, founders.clone(), Disk::default())
+            PaxosNode::on(config, founders.clone(), Disk::default())
         };
         Cluster {
             nodes: (1..=count).map(node).collect(),
@@ -40,13 +40,13 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn node(&mut self, id: u64) -> &mut Node {
+    pub(crate) fn node(&mut self, id: u64) -> &mut PaxosNode {
         &mut self.nodes[(id - 1) as usize]
     }
 
     /// The leader in the highest ballot.
     pub(crate) fn leader(&self) -> u64 {
-        let leads = |node: &&Node| node.role() == Role::Leader && !self.off.contains(&node.id().0);
+        let leads = |node: &&PaxosNode| node.role() == Role::Leader && !self.off.contains(&node.id().0);
         let leader = self.nodes.iter().filter(leads).max_by_key(|node| node.ballot());
         leader.map(|node| node.id().0).expect("a leader")
     }
@@ -100,7 +100,7 @@ impl Cluster {
     fn settle(&mut self, id: u64) {
         let node = &mut self.nodes[(id - 1) as usize];
         node.sync();
-        node.answer_log_reads();
+        node.serve_log_reads();
         while !node.committed.is_empty() {
             let entries = std::mem::take(&mut node.committed);
             let through = entries.last().expect("an entry").index;
@@ -108,7 +108,7 @@ impl Cluster {
             node.step(Input::Applied { through });
             self.applied.entry(id).or_default().extend(entries);
             node.sync();
-            node.answer_log_reads();
+            node.serve_log_reads();
         }
         let sent = self.node(id).sent_any();
         let count = self.nodes.len() as u64;

@@ -14,7 +14,7 @@ pub(crate) use engine_multipaxos::options::RECONFIGURATION_WINDOW;
 pub(crate) use testkit::node::{Disk, ballot, config, entry, request, voters};
 use testkit::node::{config_entry, members as members_at};
 
-pub(crate) type Node = testkit::node::Node<MultiPaxosProtocol>;
+pub(crate) type PaxosNode = testkit::node::ProtocolNode<MultiPaxosProtocol>;
 
 /// A disk with these slots, each accepted under a ballot of node 9 in this round, and a hard state.
 pub(crate) fn disk(slots: &[(u64, u64)], promised: Ballot, commit: u64) -> Disk {
@@ -36,13 +36,13 @@ pub(crate) fn under(entry: &SharedEntry, ballot: Ballot) -> SharedEntry {
 }
 
 /// The entries of the pending writes, as (slot, round).
-pub(crate) fn unsynced_puts(node: &Node) -> Vec<(u64, u64)> {
+pub(crate) fn unsynced_puts(node: &PaxosNode) -> Vec<(u64, u64)> {
     let entries = node.unsynced.iter().flat_map(|write| &write.entries);
     entries.map(|entry| (entry.index.0, entry.ballot.round)).collect()
 }
 
 /// The slots emitted so far.
-pub(crate) fn emitted(node: &Node) -> Vec<u64> {
+pub(crate) fn emitted(node: &PaxosNode) -> Vec<u64> {
     node.committed.iter().map(|entry| entry.index.0).collect()
 }
 
@@ -158,21 +158,21 @@ pub(crate) fn learned_of(entries: Vec<SharedEntry>, chosen: u64) -> Message {
 }
 
 /// Elects node 1 of three in its next ballot, by the empty promise of node 2.
-pub(crate) fn elect(node: &mut Node) -> Ballot {
+pub(crate) fn elect(node: &mut PaxosNode) -> Ballot {
     node.step(Input::Campaign);
     node.sync();
-    node.answer_log_reads();
+    node.serve_log_reads();
     let (ballot, chosen) = (node.ballot(), node.commit());
     node.receive(2, promise(ballot, chosen + 1, Vec::new(), None, 0));
-    node.answer_log_reads();
+    node.serve_log_reads();
     assert_eq!(node.role(), Role::Leader);
     node.sent();
     ballot
 }
 
 /// Node 1 of three leads in ballot 1.1, and no slot is open.
-pub(crate) fn leader() -> Node {
-    let mut node = Node::blank(1);
+pub(crate) fn leader() -> PaxosNode {
+    let mut node = PaxosNode::blank(1);
     assert_eq!(elect(&mut node), ballot(1, 1));
     node
 }

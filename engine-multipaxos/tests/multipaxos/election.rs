@@ -5,21 +5,21 @@ use crate::common::*;
 use consensus_api::{Input, LogId, LogIndex, NodeId, Payload, Role, SharedEntry};
 use engine_multipaxos::message::{Message, Nack, PreVote, PreVoteReply};
 
-pub(crate) fn candidate(disk: Disk) -> Node {
-    campaigning(Node::with_disk(1, disk))
+pub(crate) fn candidate(disk: Disk) -> PaxosNode {
+    campaigning(PaxosNode::with_disk(1, disk))
 }
 
 /// The node after it has sent its Prepares.
-pub(crate) fn campaigning(mut node: Node) -> Node {
+pub(crate) fn campaigning(mut node: PaxosNode) -> PaxosNode {
     node.step(Input::Campaign);
     node.sync();
-    node.answer_log_reads();
+    node.serve_log_reads();
     node.sent();
     node
 }
 
 /// The values that the node has proposed to a peer.
-pub(crate) fn proposed_to(node: &mut Node, peer: u64) -> Vec<SharedEntry> {
+pub(crate) fn proposed_to(node: &mut PaxosNode, peer: u64) -> Vec<SharedEntry> {
     let accepts = node.sent_to(peer).into_iter().filter_map(|message| match message {
         Message::Accept(accept) => Some(accept.entries.to_vec()),
         _ => None,
@@ -31,7 +31,7 @@ pub(crate) fn proposed_to(node: &mut Node, peer: u64) -> Vec<SharedEntry> {
 
 #[test]
 fn a_promise_waits_for_its_accepted_entries_to_be_durable() {
-    let mut node = Node::blank(1);
+    let mut node = PaxosNode::blank(1);
     node.receive(2, accept(ballot(1, 2), vec![entry(1, 1, 2)], 0));
     node.sync();
     node.sent();
@@ -45,7 +45,7 @@ fn a_promise_waits_for_its_accepted_entries_to_be_durable() {
 
 #[test]
 fn a_ballot_is_not_used_again_after_a_restart() {
-    let mut node = Node::blank(1);
+    let mut node = PaxosNode::blank(1);
     node.step(Input::Campaign);
     node.sync();
     node.restart(0);
@@ -60,7 +60,7 @@ fn a_ballot_is_not_used_again_after_a_restart() {
 
 #[test]
 fn a_rejected_candidate_campaigns_above_the_acceptors_promise() {
-    let mut node = Node::with_disk(1, disk(&[], ballot(7, 3), 0));
+    let mut node = PaxosNode::with_disk(1, disk(&[], ballot(7, 3), 0));
     node.receive(2, prepare(ballot(4, 2), 1));
     let nack = Message::Nack(Nack { ballot: ballot(4, 2), promised: ballot(7, 3) });
     assert_eq!(node.sent(), [(2, nack)]);
@@ -74,7 +74,7 @@ fn a_rejected_candidate_campaigns_above_the_acceptors_promise() {
 
 #[test]
 fn a_rejected_pre_vote_raises_the_candidates_ballot() {
-    let mut node = Node::blank(1);
+    let mut node = PaxosNode::blank(1);
     node.tick(200);
     assert_eq!(
         node.sent_to(2),
@@ -94,7 +94,7 @@ fn a_rejected_pre_vote_raises_the_candidates_ballot() {
 
 #[test]
 fn a_learner_never_campaigns_but_promises() {
-    let mut node = Node::on(config(9), voters(&[1, 2, 3]), Disk::default());
+    let mut node = PaxosNode::on(config(9), voters(&[1, 2, 3]), Disk::default());
     node.tick(10_000);
     node.step(Input::Campaign);
     let sent = node.sent();
@@ -135,7 +135,7 @@ fn a_promise_with_many_ranges_has_several_pages() {
     let slots: Vec<(u64, u64)> = (1..=9).map(|slot| (slot, slot)).collect();
     let mut settings = config(1);
     settings.limits.message_bytes_max = 300;
-    let mut node = Node::on(settings, voters(&[1, 2, 3]), disk(&slots, ballot(9, 9), 0));
+    let mut node = PaxosNode::on(settings, voters(&[1, 2, 3]), disk(&slots, ballot(9, 9), 0));
     let (b, mut from, mut found) = (ballot(10, 2), Some(1), Vec::new());
     while let Some(first) = from {
         node.receive(2, prepare(b, first));
@@ -151,7 +151,7 @@ fn a_promise_with_many_ranges_has_several_pages() {
 #[test]
 fn a_promise_reports_the_open_slots_and_the_last_chosen_range() {
     let slots: Vec<(u64, u64)> = (1..=9).map(|slot| (slot, if slot < 6 { 1 } else { 2 })).collect();
-    let mut node = Node::with_disk(1, Disk { applied: LogIndex(7), ..disk(&slots, ballot(2, 9), 7) });
+    let mut node = PaxosNode::with_disk(1, Disk { applied: LogIndex(7), ..disk(&slots, ballot(2, 9), 7) });
     node.step(Input::Trimmed { base: LogId { index: LogIndex(3), ballot: ballot(1, 9) } });
     node.receive(2, prepare(ballot(3, 2), 3));
     node.sync();
@@ -163,7 +163,7 @@ fn a_promise_reports_the_open_slots_and_the_last_chosen_range() {
 fn a_candidates_own_promise_may_have_many_pages() {
     let mut settings = config(1);
     settings.limits.message_bytes_max = 1;
-    let mut node = Node::on(settings, voters(&[1, 2, 3]), Disk::default());
+    let mut node = PaxosNode::on(settings, voters(&[1, 2, 3]), Disk::default());
     let slots = 50_000;
     node.receive(2, accept(ballot(1, 2), (1..=slots).map(|slot| entry(slot, 1, 2)).collect(), 0));
     node.sync();
@@ -174,7 +174,7 @@ fn a_candidates_own_promise_may_have_many_pages() {
 #[test]
 fn a_promise_waits_for_no_log_read() {
     let slots: Vec<(u64, u64)> = (1..=9).map(|slot| (slot, 2)).collect();
-    let mut node = Node::with_disk(1, disk(&slots, ballot(2, 9), 0));
+    let mut node = PaxosNode::with_disk(1, disk(&slots, ballot(2, 9), 0));
     node.receive(2, prepare(ballot(3, 2), 1));
     node.sync();
     assert_eq!((node.sent_to(2).len(), node.log_read.len()), (1, 0));
@@ -208,7 +208,7 @@ fn a_leaders_own_copy_of_a_slot_counts_once_it_is_durable_under_the_new_ballot()
 
 #[test]
 fn the_completion_of_an_overwritten_write_does_not_count_as_an_acceptance() {
-    let mut node = Node::blank(1);
+    let mut node = PaxosNode::blank(1);
     node.receive(2, accept(ballot(1, 2), vec![entry(1, 1, 2)], 0));
     node.receive(2, promise(ballot(1, 2), 1, Vec::new(), None, 0));
     node.step(Input::Campaign);
@@ -250,7 +250,7 @@ fn a_candidate_catches_up_before_it_leads() {
 #[test]
 fn a_candidate_collects_its_own_accepted_values_from_its_disk() {
     let slots: Vec<(u64, u64)> = (1..=9).map(|slot| (slot, 2)).collect();
-    let mut node = Node::with_disk(1, disk(&slots, ballot(2, 9), 0));
+    let mut node = PaxosNode::with_disk(1, disk(&slots, ballot(2, 9), 0));
     let b = elect(&mut node);
     assert_eq!(node.last(), 9);
     node.receive(2, accepted(b, &[(1, 9)], 0));
@@ -261,7 +261,7 @@ fn a_candidate_collects_its_own_accepted_values_from_its_disk() {
 
 /// As often as a vote request in Raft, so that a lost message costs both the same.
 #[test]
-fn an_unanswered_prepare_is_repeated_every_interval() {
+fn an_outstanding_prepare_is_repeated_every_interval() {
     let mut node = candidate(Disk::default());
     node.receive(2, promise(ballot(1, 1), 1, vec![entry(1, 0, 9)], Some(2), 0));
     node.sent();

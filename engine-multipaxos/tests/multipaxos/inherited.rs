@@ -34,7 +34,7 @@ fn reporting(entries: Vec<SharedEntry>, chosen: u64) -> Message {
     without_values(promise(ballot(3, 1), 1, entries, None, chosen))
 }
 
-fn values_in_promises(node: &mut Node) -> Vec<Vec<u64>> {
+fn values_in_promises(node: &mut PaxosNode) -> Vec<Vec<u64>> {
     let slots = |(_, message)| match message {
         Message::Promise(promise) => Some(promise.values.iter().map(|entry| entry.index.0).collect()),
         _ => None,
@@ -44,7 +44,7 @@ fn values_in_promises(node: &mut Node) -> Vec<Vec<u64>> {
 
 #[test]
 fn a_promise_carries_only_the_values_that_the_candidate_lacks_and_only_once() {
-    let mut node = Node::with_disk(1, holding(tail(9)));
+    let mut node = PaxosNode::with_disk(1, holding(tail(9)));
     let held = LogId { index: LogIndex(7), ballot: ballot(2, 9) };
     let prepare = Prepare { ballot: ballot(3, 2), from: LogIndex(1), held, forced: false, transferred_from: None };
     node.receive(2, Message::Prepare(prepare));
@@ -55,7 +55,7 @@ fn a_promise_carries_only_the_values_that_the_candidate_lacks_and_only_once() {
 
 #[test]
 fn a_promise_carries_no_large_value() {
-    let mut node = Node::with_disk(1, holding(vec![large(1)]));
+    let mut node = PaxosNode::with_disk(1, holding(vec![large(1)]));
     node.receive(2, prepare(ballot(3, 2), 1));
     node.sync();
     assert_eq!(node.sent(), [(2, without_values(promise(ballot(3, 2), 1, vec![large(1)], None, 0)))]);
@@ -63,7 +63,7 @@ fn a_promise_carries_no_large_value() {
 
 #[test]
 fn a_repeated_prepare_does_not_keep_an_acceptor_from_campaigning() {
-    let mut node = Node::blank(1);
+    let mut node = PaxosNode::blank(1);
     for _ in 0..21 {
         node.receive(2, prepare(ballot(3, 2), 1));
         node.sync();
@@ -79,7 +79,7 @@ fn a_tail_that_a_write_quorum_reports_is_chosen_without_phase_2() {
     assert_eq!((node.role(), node.commit(), unsynced_puts(&node)), (Role::Leader, 4_000, vec![]));
     let [Message::Heartbeat(heartbeat)] = node.sent_to(2)[..] else { panic!("more than a heartbeat is sent") };
 
-    let mut follower = Node::with_disk(2, holding(tail(4_000)));
+    let mut follower = PaxosNode::with_disk(2, holding(tail(4_000)));
     follower.receive(1, Message::Heartbeat(heartbeat));
     follower.sync();
     assert_eq!(follower.commit(), 4_000);
@@ -88,7 +88,7 @@ fn a_tail_that_a_write_quorum_reports_is_chosen_without_phase_2() {
 
 #[test]
 fn with_the_option_off_a_tail_that_a_write_quorum_reports_is_proposed_again() {
-    let mut node = campaigning(Node::on(without(&CHOSEN_BY_PROMISES), voters(&[1, 2, 3]), holding(tail(3))));
+    let mut node = campaigning(PaxosNode::on(without(&CHOSEN_BY_PROMISES), voters(&[1, 2, 3]), holding(tail(3))));
     node.receive(2, reporting(tail(3), 0));
     assert_eq!((node.commit(), proposed_to(&mut node, 2).len()), (0, 3));
 }
@@ -104,7 +104,7 @@ fn one_value_under_two_ballots_is_not_chosen() {
 fn nothing_is_chosen_by_promises_before_an_election_quorum_has_promised() {
     let mut settings = EngineConfig { write_quorum: consensus_api::WriteQuorum::from_size(Some(2)), ..config(1) };
     settings.timing.pre_vote = false;
-    let mut node = campaigning(Node::on(settings, voters(&[1, 2, 3, 4, 5]), holding(tail(1))));
+    let mut node = campaigning(PaxosNode::on(settings, voters(&[1, 2, 3, 4, 5]), holding(tail(1))));
     node.receive(2, reporting(tail(1), 0));
     node.receive(3, reporting(Vec::new(), 0));
     assert_eq!(node.commit(), 0, "4 and 5 may uphold the lease of a leader that has not counted slot 1");
@@ -114,7 +114,7 @@ fn nothing_is_chosen_by_promises_before_an_election_quorum_has_promised() {
 
 #[test]
 fn a_fetched_value_that_a_write_quorum_reports_is_chosen() {
-    let mut node = Node::with_disk(1, holding(Vec::new()));
+    let mut node = PaxosNode::with_disk(1, holding(Vec::new()));
     node.step(Input::Campaign);
     node.receive(2, reporting(tail(1), 0));
     node.receive(3, reporting(tail(1), 0));
@@ -136,7 +136,7 @@ fn a_value_under_a_lower_ballot_than_the_chosen_one_is_fetched() {
     node.receive(2, reporting(tail(1), 1));
     assert_eq!((node.commit(), node.sent()), (0, vec![(2, learn_request(1, 1))]));
 
-    let (mut follower, slot) = (Node::with_disk(1, stale), LogIndex(1));
+    let (mut follower, slot) = (PaxosNode::with_disk(1, stale), LogIndex(1));
     let chosen_range = Some(BallotRange { first: slot, last: slot, ballot: ballot(2, 9) });
     let heartbeat =
         Heartbeat { ballot: ballot(3, 2), chosen_through: slot, learn_through: slot, chosen_range, round: 0 };
@@ -146,7 +146,7 @@ fn a_value_under_a_lower_ballot_than_the_chosen_one_is_fetched() {
 
 #[test]
 fn a_slot_that_is_chosen_between_two_pages_may_have_another_value_than_the_first_page_reports() {
-    let mut node = campaigning(Node::on(config(1), voters(&[1, 2, 3, 4, 5]), holding(tail(1))));
+    let mut node = campaigning(PaxosNode::on(config(1), voters(&[1, 2, 3, 4, 5]), holding(tail(1))));
     node.receive(2, without_values(promise(ballot(3, 1), 1, tail(1), Some(2), 0)));
     node.receive(2, promise(ballot(3, 1), 2, Vec::new(), None, 1));
     assert_eq!(node.commit(), 0);
@@ -168,7 +168,7 @@ fn a_candidate_fetches_only_the_open_values_that_it_lacks() {
 fn with_the_option_off_a_candidate_fetches_the_values_that_it_holds() {
     let mut settings = without(&PROMISE_RANGES);
     settings.options.set(&CHOSEN_BY_PROMISES, OptionValue::Bool(false));
-    let mut node = campaigning(Node::on(settings, voters(&[1, 2, 3]), holding(tail(3))));
+    let mut node = campaigning(PaxosNode::on(settings, voters(&[1, 2, 3]), holding(tail(3))));
     node.receive(2, reporting(tail(3), 0));
     assert_eq!(node.sent(), [(2, request_for(Wanted::Accepted, 1, 3, 0))]);
 }
@@ -199,7 +199,7 @@ fn a_tail_is_proposed_again_in_slices_and_new_commands_wait_behind_it() {
     let mut node = candidate(holding(tail(600)));
     node.receive(2, reporting(Vec::new(), 0));
     while !node.log_read.is_empty() {
-        node.answer_log_reads();
+        node.serve_log_reads();
     }
     node.propose(1);
     for (first, last) in [(1, 256), (257, 512), (513, 601)] {
@@ -236,7 +236,7 @@ fn a_leader_sends_no_accept_for_slots_that_it_has_learnt_under_an_earlier_ballot
     assert!(node.sent_to(2).iter().any(learns));
 }
 
-fn grants(node: &mut Node, held: u64) -> bool {
+fn grants(node: &mut PaxosNode, held: u64) -> bool {
     let held = LogId { index: LogIndex(held), ballot: ballot(2, 9) };
     node.sent();
     node.receive(3, Message::PreVote(PreVote { ballot: ballot(9, 3), from: LogIndex(1), held }));
@@ -245,7 +245,7 @@ fn grants(node: &mut Node, held: u64) -> bool {
 
 #[test]
 fn a_voter_denies_a_candidate_that_is_far_behind_until_it_has_failed_itself() {
-    let mut node = Node::with_disk(1, holding(vec![entry(1, 2, 9), large(2), entry(3, 2, 9)]));
+    let mut node = PaxosNode::with_disk(1, holding(vec![entry(1, 2, 9), large(2), entry(3, 2, 9)]));
     assert!(grants(&mut node, 3) && grants(&mut node, 2), "a promise carries a small value");
     assert!(!grants(&mut node, 1));
     node.tick(200);

@@ -10,7 +10,7 @@ fn stamped(entry: &SharedEntry, millis: u64) -> SharedEntry {
 
 #[test]
 fn a_leader_does_not_continue_from_the_timestamp_of_a_replaced_value() {
-    let mut node = Node::with_disk(1, Disk::of([stamped(&entry(1, 1, 9), 5_000)], ballot(1, 9), 0));
+    let mut node = PaxosNode::with_disk(1, Disk::of([stamped(&entry(1, 1, 9), 5_000)], ballot(1, 9), 0));
     node.receive(2, accept(ballot(2, 2), vec![stamped(&entry(1, 2, 2), 100)], 1));
     node.sync();
     elect(&mut node);

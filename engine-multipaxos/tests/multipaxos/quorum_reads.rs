@@ -5,7 +5,7 @@ use consensus_api::engine::encode_ballot;
 use consensus_api::{Engine, Input, LogId, LogIndex, Payload, ReadMode, ReadReady, Rejection, Role};
 use engine_multipaxos::message::{Learned, Message, ReadQuery, ReadReport, Wanted};
 
-fn read(node: &mut Node, sequence: u64) {
+fn read(node: &mut PaxosNode, sequence: u64) {
     node.step(Input::Read { id: request(1, sequence), mode: ReadMode::Quorum });
 }
 
@@ -32,9 +32,9 @@ fn ready(sequence: u64, index: u64) -> ReadReady {
 }
 
 /// Node 1 has accepted slots up to `accepted`, knows those up to `chosen` to be chosen, and has no leader.
-fn acceptor(accepted: u64, chosen: u64) -> Node {
+fn acceptor(accepted: u64, chosen: u64) -> PaxosNode {
     let slots: Vec<(u64, u64)> = (1..=accepted).map(|slot| (slot, 2)).collect();
-    let mut node = Node::with_disk(1, disk(&slots, ballot(2, 9), chosen));
+    let mut node = PaxosNode::with_disk(1, disk(&slots, ballot(2, 9), chosen));
     node.take();
     node
 }
@@ -56,8 +56,10 @@ fn a_report_covers_accepted_and_learnt_slots() {
     node.receive(2, query(7));
     assert_eq!(node.sent(), [(2, report(7, 5, 3))]);
     let compacted = Disk { base: LogId { index: LogIndex(9), ballot: ballot(2, 9) }, ..Disk::default() };
-    let mut node =
-        Node::with_disk(1, Disk { applied: LogIndex(9), hard_state: Some(encode_ballot(ballot(2, 9))), ..compacted });
+    let mut node = PaxosNode::with_disk(
+        1,
+        Disk { applied: LogIndex(9), hard_state: Some(encode_ballot(ballot(2, 9))), ..compacted },
+    );
     node.receive(2, query(8));
     assert_eq!(node.sent(), [(2, report(8, 9, 9))]);
 }
@@ -125,7 +127,7 @@ fn reads_that_arrive_together_share_a_round() {
 }
 
 #[test]
-fn an_unanswered_query_is_repeated_in_the_same_round() {
+fn an_outstanding_query_is_repeated_in_the_same_round() {
     let mut node = acceptor(5, 5);
     read(&mut node, 1);
     node.sent();
@@ -204,18 +206,18 @@ fn a_read_keeps_a_slow_source_that_still_reports() {
 fn a_node_that_lags_by_many_pages_learns_all_of_them_and_serves_its_read() {
     let mut settings = config(1);
     settings.options.set(&RECONFIGURATION_WINDOW, OptionValue::Number(4));
-    let mut node = Node::on(settings, voters(&[1, 2, 3]), Disk::default());
+    let mut node = PaxosNode::on(settings, voters(&[1, 2, 3]), Disk::default());
     read(&mut node, 1);
     [3, 2].into_iter().for_each(|acceptor| node.receive(acceptor, report(1, 20, 20)));
-    let mut answered_by = Vec::new();
+    let mut responders = Vec::new();
     for _ in 0..200 {
         for (to, message) in node.sent() {
             // Node 3 stops after its second page.
-            let stopped = to == 3 && answered_by.iter().filter(|node| **node == 3).count() == 2;
+            let stopped = to == 3 && responders.iter().filter(|node| **node == 3).count() == 2;
             if let Message::LearnRequest(request) = message
                 && !stopped
             {
-                answered_by.push(to);
+                responders.push(to);
                 let page = (request.from.0..=request.through.0).take(2).map(|slot| entry(slot, 1, 2)).collect();
                 node.receive(to, learned_of(page, 20));
             }
@@ -224,14 +226,14 @@ fn a_node_that_lags_by_many_pages_learns_all_of_them_and_serves_its_read() {
         node.sync();
     }
     assert_eq!((node.reads_ready.clone(), node.commit()), (vec![ready(1, 20)], 20));
-    assert_eq!(answered_by, [3, 3, 2, 2, 2, 2, 2, 2, 2, 2]);
+    assert_eq!(responders, [3, 3, 2, 2, 2, 2, 2, 2, 2, 2]);
 }
 
 #[test]
 fn quorum_reads_are_bounded() {
     let mut settings = config(1);
     settings.limits.reads_max = 2;
-    let mut node = Node::on(settings, voters(&[1, 2, 3]), Disk::default());
+    let mut node = PaxosNode::on(settings, voters(&[1, 2, 3]), Disk::default());
     for sequence in 1..=3 {
         read(&mut node, sequence);
     }
@@ -240,7 +242,7 @@ fn quorum_reads_are_bounded() {
 
 #[test]
 fn a_single_voter_serves_quorum_reads_by_itself() {
-    let mut node = Node::on(config(1), voters(&[1]), Disk::default());
+    let mut node = PaxosNode::on(config(1), voters(&[1]), Disk::default());
     node.step(Input::Tick);
     node.sync();
     node.propose(1);
@@ -251,7 +253,7 @@ fn a_single_voter_serves_quorum_reads_by_itself() {
 }
 
 /// Node 1 leads by the promises of 1 and 2, which have nothing above slot 7. 3 has accepted slot 8 from an earlier leader.
-fn leader_without_slot_8() -> Node {
+fn leader_without_slot_8() -> PaxosNode {
     let mut node = acceptor(7, 7);
     elect(&mut node);
     node.tick(1);
@@ -260,7 +262,7 @@ fn leader_without_slot_8() -> Node {
     node
 }
 
-fn noops_at(node: &Node) -> Vec<u64> {
+fn noops_at(node: &PaxosNode) -> Vec<u64> {
     let entries = node.unsynced.iter().flat_map(|write| &write.entries);
     entries.filter(|entry| entry.payload == Payload::Noop).map(|entry| entry.index.0).collect()
 }
@@ -304,7 +306,7 @@ fn a_repeated_query_contains_the_slot_that_the_read_waits_for() {
 fn a_leader_fills_no_slots_beyond_its_window() {
     let mut settings = config(1);
     settings.options.set(&RECONFIGURATION_WINDOW, OptionValue::Number(4));
-    let mut node = Node::on(settings, voters(&[1, 2, 3]), Disk::default());
+    let mut node = PaxosNode::on(settings, voters(&[1, 2, 3]), Disk::default());
     elect(&mut node);
     for awaited in [5, u64::MAX] {
         node.receive(3, query_awaiting(1, awaited));
@@ -351,7 +353,7 @@ fn a_queued_read_is_served_although_the_queries_of_the_current_round_are_lost() 
 fn a_round_that_waits_for_a_configuration_queries_the_acceptors_that_have_reported() {
     let mut settings = config(1);
     settings.options.set(&RECONFIGURATION_WINDOW, OptionValue::Number(4));
-    let mut node = Node::on(settings, voters(&[1, 2, 3]), Disk::default());
+    let mut node = PaxosNode::on(settings, voters(&[1, 2, 3]), Disk::default());
     read(&mut node, 1);
     node.receive(3, report(1, 4, 0));
     node.sent();

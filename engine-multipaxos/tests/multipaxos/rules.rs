@@ -10,7 +10,7 @@ use engine_multipaxos::message::{AcceptQuery, AcceptReport, Message, Nack};
 
 #[test]
 fn accepting_raises_the_promise_in_the_same_write() {
-    let mut node = Node::blank(1);
+    let mut node = PaxosNode::blank(1);
     node.receive(2, accept(ballot(5, 2), vec![entry(1, 5, 2)], 0));
     let write = node.unsynced.front().unwrap();
     assert_eq!(write.hard_state, Some(encode_ballot(ballot(5, 2))));
@@ -53,7 +53,7 @@ fn slots_are_chosen_in_any_order_and_applied_in_order() {
 
 #[test]
 fn a_follower_accepts_slots_in_any_order_and_applies_them_in_order() {
-    let mut node = Node::blank(1);
+    let mut node = PaxosNode::blank(1);
     let b = ballot(1, 2);
     node.receive(2, accept(b, vec![entry(3, 1, 2)], 3));
     node.sync();
@@ -68,7 +68,7 @@ fn a_follower_accepts_slots_in_any_order_and_applies_them_in_order() {
 
 #[test]
 fn a_commit_index_covers_only_slots_accepted_under_its_ballot() {
-    let mut node = Node::with_disk(1, disk(&[(1, 2), (2, 2)], ballot(2, 9), 0));
+    let mut node = PaxosNode::with_disk(1, disk(&[(1, 2), (2, 2)], ballot(2, 9), 0));
     node.receive(3, accept(ballot(3, 3), vec![entry(2, 3, 3)], 2));
     assert_eq!(node.commit(), 0, "slot 1 is accepted under another ballot, and another value may be chosen there");
     node.receive(3, learned(vec![entry(1, 3, 3)]));
@@ -79,7 +79,7 @@ fn a_commit_index_covers_only_slots_accepted_under_its_ballot() {
 
 #[test]
 fn a_chosen_slot_is_not_accepted_again() {
-    let mut node = Node::with_disk(1, disk(&[(1, 2), (2, 2)], ballot(2, 9), 2));
+    let mut node = PaxosNode::with_disk(1, disk(&[(1, 2), (2, 2)], ballot(2, 9), 2));
     let again = [1, 2].map(|slot| under(&entry(slot, 2, 9), ballot(3, 3)));
     node.receive(3, accept(ballot(3, 3), again.to_vec(), 0));
     assert_eq!(unsynced_puts(&node), []);
@@ -90,7 +90,7 @@ fn a_chosen_slot_is_not_accepted_again() {
 #[test]
 #[should_panic(expected = "two values at 1")]
 fn another_value_for_a_chosen_slot_panics() {
-    let mut node = Node::with_disk(1, disk(&[(1, 2)], ballot(2, 9), 1));
+    let mut node = PaxosNode::with_disk(1, disk(&[(1, 2)], ballot(2, 9), 1));
     node.receive(3, accept(ballot(3, 3), vec![entry(1, 3, 3)], 0));
 }
 
@@ -109,7 +109,7 @@ fn without_new_entries_the_commit_index_is_sent_by_itself() {
 }
 
 /// The first and last slot of each Accept sent to node 2.
-fn accepts_for_2(node: &mut Node) -> Vec<(u64, u64)> {
+fn accepts_for_2(node: &mut PaxosNode) -> Vec<(u64, u64)> {
     let accepts = node.sent_to(2).into_iter().filter_map(|message| match message {
         Message::Accept(accept) => Some((accept.entries.first()?.index.0, accept.entries.last()?.index.0)),
         _ => None,
@@ -144,7 +144,7 @@ fn a_leader_asks_a_silent_peer_and_sends_again_only_what_is_lost() {
 }
 
 #[test]
-fn a_lost_accept_is_noticed_although_all_others_are_answered() {
+fn a_lost_accept_is_noticed_although_all_others_get_responses() {
     let (mut node, b) = (leader(), ballot(1, 1));
     node.propose(1);
     assert_eq!(accepts_for_2(&mut node), [(1, 1)], "this one is lost, and node 3 is down");
@@ -171,7 +171,7 @@ fn a_lost_accept_is_noticed_although_all_others_are_answered() {
 
 #[test]
 fn an_acceptor_reports_missing_slots_at_once_and_the_others_when_they_are_durable() {
-    let (mut node, b) = (Node::blank(1), ballot(1, 2));
+    let (mut node, b) = (PaxosNode::blank(1), ballot(1, 2));
     node.receive(2, heartbeat(b, 0, 1));
     node.sync();
     node.receive(2, accept(b, vec![entry(1, 1, 2), entry(3, 1, 2)], 1));
@@ -187,7 +187,7 @@ fn an_acceptor_reports_missing_slots_at_once_and_the_others_when_they_are_durabl
 
 #[test]
 fn a_follower_requests_only_slots_that_the_leader_does_not_send() {
-    let mut node = Node::blank(1);
+    let mut node = PaxosNode::blank(1);
     let b = ballot(1, 2);
     node.receive(2, accept(b, vec![entry(2, 1, 2)], 0));
     node.receive(2, heartbeat(b, 3, 1));
@@ -210,8 +210,8 @@ fn chosen_values_are_learnt_page_by_page_from_the_log_store() {
     let slots: Vec<(u64, u64)> = (1..=9).map(|slot| (slot, 2)).collect();
     let mut settings = config(2);
     settings.limits.message_bytes_max = 300;
-    let mut source = Node::on(settings, voters(&[1, 2, 3]), disk(&slots, ballot(2, 9), 9));
-    let mut node = Node::blank(1);
+    let mut source = PaxosNode::on(settings, voters(&[1, 2, 3]), disk(&slots, ballot(2, 9), 9));
+    let mut node = PaxosNode::blank(1);
     let b = ballot(3, 2);
     source.disk.hard_state = Some(encode_ballot(b));
     node.receive(2, heartbeat_without_accepts(b, 9, 9, 1));
@@ -223,11 +223,11 @@ fn chosen_values_are_learnt_page_by_page_from_the_log_store() {
         assert!(!requests.is_empty());
         for request in requests {
             source.receive(1, request);
-            source.answer_log_reads();
-            let answers = source.sent_to(1);
-            assert_eq!(answers.len(), 1, "one page");
+            source.serve_log_reads();
+            let responses = source.sent_to(1);
+            assert_eq!(responses.len(), 1, "one page");
             pages += 1;
-            node.receive(2, answers.into_iter().next().unwrap());
+            node.receive(2, responses.into_iter().next().unwrap());
         }
     }
     node.sync();
@@ -238,13 +238,13 @@ fn chosen_values_are_learnt_page_by_page_from_the_log_store() {
 #[test]
 fn an_overwritten_value_in_the_log_store_is_not_sent() {
     let slots: Vec<(u64, u64)> = (1..=9).map(|slot| (slot, 2)).collect();
-    let mut node = Node::with_disk(1, disk(&slots, ballot(2, 9), 1));
+    let mut node = PaxosNode::with_disk(1, disk(&slots, ballot(2, 9), 1));
     node.receive(3, learned(vec![entry(2, 3, 3)]));
     assert_eq!(node.commit(), 2);
     node.receive(2, learn_request(1, 2));
-    node.answer_log_reads();
-    let answer = learned_of(vec![entry(1, 2, 9)], 2);
-    assert_eq!(node.sent(), [(2, answer)], "slot 2 is not durable yet");
+    node.serve_log_reads();
+    let response = learned_of(vec![entry(1, 2, 9)], 2);
+    assert_eq!(node.sent(), [(2, response)], "slot 2 is not durable yet");
 }
 
 #[test]
@@ -276,7 +276,7 @@ fn an_old_leader_learns_the_chosen_values_in_place_of_its_own() {
 
 #[test]
 fn a_leader_learns_from_a_follower_that_knows_more_to_be_chosen() {
-    let mut node = Node::with_disk(1, disk(&[(1, 2)], ballot(2, 9), 0));
+    let mut node = PaxosNode::with_disk(1, disk(&[(1, 2)], ballot(2, 9), 0));
     let b = elect(&mut node);
     node.receive(3, accepted(b, &[], 1));
     assert!(node.sent_to(3).contains(&learn_request(1, 1)));
@@ -288,7 +288,7 @@ fn a_leader_learns_from_a_follower_that_knows_more_to_be_chosen() {
 fn a_follower_with_a_gap_does_not_exceed_its_cache() {
     let mut settings = config(1);
     settings.limits.cache_bytes_max = 300;
-    let mut node = Node::on(settings, voters(&[1, 2, 3]), Disk::default());
+    let mut node = PaxosNode::on(settings, voters(&[1, 2, 3]), Disk::default());
     let b = ballot(1, 2);
     node.receive(2, accept(b, (2..=30).map(|slot| entry(slot, 1, 2)).collect(), 30));
     node.sync();
@@ -296,7 +296,7 @@ fn a_follower_with_a_gap_does_not_exceed_its_cache() {
     node.sync();
     assert_eq!(node.commit(), 30);
     assert!(emitted(&node).len() < 10, "the rest has left the cache");
-    node.answer_log_reads();
+    node.serve_log_reads();
     assert_eq!(emitted(&node), (1..=30).collect::<Vec<_>>());
 }
 
@@ -304,7 +304,7 @@ fn a_follower_with_a_gap_does_not_exceed_its_cache() {
 fn a_node_learns_no_faster_than_its_disk_writes() {
     let mut settings = config(1);
     settings.limits.cache_bytes_max = 300;
-    let mut node = Node::on(settings, voters(&[1, 2, 3]), Disk::default());
+    let mut node = PaxosNode::on(settings, voters(&[1, 2, 3]), Disk::default());
     let b = ballot(1, 2);
     node.receive(2, heartbeat_without_accepts(b, 20, 20, 1));
     node.sync();
@@ -320,8 +320,8 @@ fn a_node_learns_no_faster_than_its_disk_writes() {
 }
 
 #[test]
-fn an_answer_with_known_values_is_followed_by_the_next_request() {
-    let mut node = Node::blank(1);
+fn a_response_with_known_values_is_followed_by_the_next_request() {
+    let mut node = PaxosNode::blank(1);
     let b = ballot(1, 2);
     node.receive(2, accept(b, vec![entry(3, 1, 2)], 5));
     node.receive(2, heartbeat_without_accepts(b, 5, 5, 1));
@@ -343,7 +343,7 @@ fn a_follower_whose_disk_hangs_drops_entries_at_its_memory_limit() {
     let mut settings = config(1);
     settings.limits.cache_bytes_max = 20_000;
     settings.limits.uncommitted_bytes_max = 20_000;
-    let mut node = Node::on(settings, voters(&[1, 2, 3]), Disk::default());
+    let mut node = PaxosNode::on(settings, voters(&[1, 2, 3]), Disk::default());
     let b = ballot(1, 2);
     for slot in 1..=2_000 {
         node.receive(2, accept(b, vec![entry(slot, 1, 2)], slot));

@@ -15,7 +15,7 @@ use crate::common::*;
 fn a_peer_that_needs_trimmed_entries_gets_a_snapshot_and_then_the_rest() {
     let mut disk = disk(&[(1, 2), (2, 2), (3, 2)], ballot(2, 9), 3);
     disk.applied = LogIndex(3);
-    let mut node = Node::with_disk(1, disk);
+    let mut node = PaxosNode::with_disk(1, disk);
     let base = LogId { index: LogIndex(2), ballot: ballot(2, 9) };
     node.disk.trim(base);
     node.step(Input::Trimmed { base });
@@ -47,7 +47,7 @@ fn snapshot(index: u64) -> Input<EngineMessage<Message>> {
 
 #[test]
 fn a_snapshot_keeps_the_accepted_entries_after_it() {
-    let mut node = Node::blank(1);
+    let mut node = PaxosNode::blank(1);
     let b = ballot(4, 2);
     node.receive(2, accept(b, vec![entry(7, 4, 2), entry(9, 4, 2)], 0));
     node.sync();
@@ -77,7 +77,7 @@ fn recovery_keeps_the_accepted_entries_after_an_installed_snapshot() {
 #[test]
 fn entries_that_a_snapshot_covers_are_not_applied() {
     let slots: Vec<(u64, u64)> = (1..=9).map(|slot| (slot, 2)).collect();
-    let mut node = Node::with_disk(1, disk(&slots, ballot(2, 9), 9));
+    let mut node = PaxosNode::with_disk(1, disk(&slots, ballot(2, 9), 9));
     node.step(Input::Tick);
     let request = node.log_read.pop().unwrap();
     let entries = node.disk.read(request);
@@ -96,7 +96,7 @@ fn a_leader_steps_down_if_a_snapshot_is_ahead_of_it() {
 
 #[test]
 fn an_installed_snapshot_keeps_the_promise() {
-    let mut node = Node::with_disk(1, disk(&[(1, 2)], ballot(7, 3), 1));
+    let mut node = PaxosNode::with_disk(1, disk(&[(1, 2)], ballot(7, 3), 1));
     node.disk.trim(LogId { index: LogIndex(6), ballot: ballot(4, 2) });
     node.step(snapshot(6));
     assert!(node.unsynced.iter().all(|write| write.hard_state.is_none()));
@@ -106,9 +106,9 @@ fn an_installed_snapshot_keeps_the_promise() {
 }
 
 /// Node 1 of three knows slots 1 to 7 to be chosen, has accepted 8 and 9, and has trimmed the first 5.
-fn compacted() -> Node {
+fn compacted() -> PaxosNode {
     let slots: Vec<(u64, u64)> = (1..=9).map(|slot| (slot, 2)).collect();
-    let mut node = Node::with_disk(1, Disk { applied: LogIndex(7), ..disk(&slots, ballot(2, 9), 7) });
+    let mut node = PaxosNode::with_disk(1, Disk { applied: LogIndex(7), ..disk(&slots, ballot(2, 9), 7) });
     let base = LogId { index: LogIndex(5), ballot: ballot(2, 9) };
     node.disk.trim(base);
     node.step(Input::Trimmed { base });
@@ -116,7 +116,7 @@ fn compacted() -> Node {
 }
 
 #[test]
-fn requests_for_compacted_slots_are_answered_with_chosen_through() {
+fn requests_for_compacted_slots_get_chosen_through() {
     let (mut node, b) = (compacted(), ballot(3, 2));
     node.receive(2, prepare(b, 1));
     node.receive(2, accept(b, (1..=5).map(|slot| under(&entry(slot, 2, 9), b)).collect(), 0));
@@ -124,13 +124,13 @@ fn requests_for_compacted_slots_are_answered_with_chosen_through() {
     assert_eq!(unsynced_puts(&node), [], "compacted slots are not accepted again");
     node.sync();
     let mut sent = node.sent();
-    let answers = [
+    let responses = [
         without_values(promise_above(5, b, 1, (6..=9).map(|slot| entry(slot, 2, 9)).collect(), None, 7)),
         accepted(b, &[], 7),
         learned_of(Vec::new(), 7),
     ];
-    for answer in answers {
-        let at = sent.iter().position(|(to, message)| (*to, message) == (2, &answer));
+    for response in responses {
+        let at = sent.iter().position(|(to, message)| (*to, message) == (2, &response));
         sent.remove(at.expect("an answer"));
     }
     assert_eq!(sent, []);
@@ -139,7 +139,7 @@ fn requests_for_compacted_slots_are_answered_with_chosen_through() {
 
 #[test]
 fn a_candidate_that_needs_a_snapshot_leads_once_it_has_caught_up() {
-    let mut node = Node::blank(1);
+    let mut node = PaxosNode::blank(1);
     node.step(Input::Campaign);
     node.sync();
     let b = node.ballot();
@@ -168,7 +168,7 @@ fn a_candidate_that_needs_a_snapshot_leads_once_it_has_caught_up() {
 
 #[test]
 fn a_candidate_learns_from_a_log_rather_than_from_a_snapshot() {
-    let mut node = Node::on(config(1), voters(&[1, 2, 3, 4, 5]), Disk::default());
+    let mut node = PaxosNode::on(config(1), voters(&[1, 2, 3, 4, 5]), Disk::default());
     node.step(Input::Campaign);
     node.sync();
     let b = node.ballot();
@@ -190,14 +190,14 @@ fn slots_compacted_between_two_pages_of_a_promise_are_not_holes() {
     // Each slot is a range of its own.
     let slots: Vec<(u64, u64)> = (1..=9).map(|slot| (slot, 1 + slot % 2)).collect();
     let held = |slot: u64| entry(slot, 1 + slot % 2, 9);
-    let mut acceptor = Node::on(settings, voters(&[1, 2, 3]), disk(&slots, ballot(2, 9), 0));
-    let mut candidate = Node::blank(2);
+    let mut acceptor = PaxosNode::on(settings, voters(&[1, 2, 3]), disk(&slots, ballot(2, 9), 0));
+    let mut candidate = PaxosNode::blank(2);
     candidate.receive(1, accept(ballot(2, 1), Vec::new(), 0));
     candidate.step(Input::Campaign);
     candidate.sync();
-    let page = |acceptor: &mut Node, request: Message| {
+    let page = |acceptor: &mut PaxosNode, request: Message| {
         acceptor.receive(2, request);
-        acceptor.answer_log_reads();
+        acceptor.serve_log_reads();
         acceptor.sync();
         acceptor.sent_to(2).pop().expect("a page")
     };
@@ -209,7 +209,7 @@ fn slots_compacted_between_two_pages_of_a_promise_are_not_holes() {
     acceptor.receive(3, learned((1..=7).map(held).collect()));
     acceptor.step(Input::Tick);
     while !acceptor.log_read.is_empty() {
-        acceptor.answer_log_reads();
+        acceptor.serve_log_reads();
     }
     let base = LogId { index: LogIndex(6), ballot: ballot(1, 9) };
     acceptor.disk.trim(base);
@@ -229,7 +229,7 @@ fn a_candidate_does_not_collect_slots_that_it_will_learn() {
     let slots: Vec<(u64, u64)> = (2..=90).map(|slot| (slot, 2)).collect();
     let mut settings = config(1);
     settings.limits.message_bytes_max = 1;
-    let mut node = Node::on(settings, voters(&[1, 2, 3]), disk(&slots, ballot(2, 9), 0));
+    let mut node = PaxosNode::on(settings, voters(&[1, 2, 3]), disk(&slots, ballot(2, 9), 0));
     node.step(Input::Campaign);
     node.sync();
     let b = node.ballot();
@@ -241,7 +241,7 @@ fn a_candidate_does_not_collect_slots_that_it_will_learn() {
 
 #[test]
 fn a_node_leads_although_its_only_peer_needs_a_snapshot() {
-    let (mut ahead, mut behind) = (compacted(), Node::blank(2));
+    let (mut ahead, mut behind) = (compacted(), PaxosNode::blank(2));
     for _ in 0..300 {
         for (to, message) in ahead.sent() {
             if to == 2 {
@@ -256,7 +256,7 @@ fn a_node_leads_although_its_only_peer_needs_a_snapshot() {
         for node in [&mut ahead, &mut behind] {
             node.tick(5);
             node.sync();
-            node.answer_log_reads();
+            node.serve_log_reads();
         }
     }
     assert_eq!((ahead.role(), behind.role()), (Role::Leader, Role::Follower));

@@ -14,7 +14,7 @@ fn timeout_now(ballot: Ballot) -> Message {
 }
 
 /// How many `TimeoutNow` messages were sent to this peer.
-fn count_timeout_now(node: &mut Node, to: u64) -> usize {
+fn count_timeout_now(node: &mut PaxosNode, to: u64) -> usize {
     node.sent_to(to).iter().filter(|message| matches!(message, Message::TimeoutNow(_))).count()
 }
 
@@ -44,7 +44,7 @@ fn a_leader_proposes_no_ops_for_reads_only_without_a_transfer() {
 fn a_transfer_does_not_release_grants_to_an_earlier_leader() {
     let mut settings = config(4);
     settings.timing.lease = Some(LeaseTiming::default());
-    let mut node = Node::on(settings, voters(&[1, 2, 3, 4]), Disk::default());
+    let mut node = PaxosNode::on(settings, voters(&[1, 2, 3, 4]), Disk::default());
     node.receive(1, heartbeat(ballot(1, 1), 0, 1));
     node.advance_clock(50);
     node.receive(2, heartbeat(ballot(2, 2), 0, 1));

@@ -27,7 +27,7 @@ fn peers_that_are_heard_but_do_not_respond_are_asked_in_turn() {
 }
 
 /// Lets the node hear that a peer has decided eight more slots, in the reply to a heartbeat that was sent this long ago.
-fn reply_from_peer_ahead(node: &mut Node, peer: u64, round_trip_ms: u64) {
+fn reply_from_peer_ahead(node: &mut QuePaxaNode, peer: u64, round_trip_ms: u64) {
     let progress = Progress { decided_through: LogIndex(9), epoch: EPOCH, leader_run: None };
     let state = NodeState { leads: peer == 1, has_leader: true, ..NodeState::default() };
     let reply = Body::HeartbeatReply(state, node.now.micros - round_trip_ms * 1000);
@@ -35,7 +35,7 @@ fn reply_from_peer_ahead(node: &mut Node, peer: u64, round_trip_ms: u64) {
 }
 
 /// Lets node 2 find the gap, and returns the peer that it asks.
-fn first_source(node: &mut Node, round_trips_ms: &[(u64, u64)]) -> Vec<u64> {
+fn first_source(node: &mut QuePaxaNode, round_trips_ms: &[(u64, u64)]) -> Vec<u64> {
     for (peer, round_trip_ms) in round_trips_ms.repeat(3) {
         reply_from_peer_ahead(node, peer, round_trip_ms);
     }
@@ -44,7 +44,7 @@ fn first_source(node: &mut Node, round_trips_ms: &[(u64, u64)]) -> Vec<u64> {
     asked_for_values(node)
 }
 
-fn asked_for_values(node: &mut Node) -> Vec<u64> {
+fn asked_for_values(node: &mut QuePaxaNode) -> Vec<u64> {
     let requests = node.sent().into_iter().filter(|(_, message)| matches!(message.body, Body::LearnRequest(_)));
     requests.map(|(to, _)| to).collect()
 }

@@ -45,7 +45,7 @@ fn the_adaptive_delay_does_not_grow_with_hedges() {
 #[test]
 fn the_adaptive_delay_does_not_grow_with_a_slow_fetch() {
     let mut node = Cluster::tuned(|config| config.options.set(&HEDGING_DELAY_US, OptionValue::Number(0))).into_node(2);
-    let delay_ms = |node: &mut Node, sequence| {
+    let delay_ms = |node: &mut QuePaxaNode, sequence| {
         node.propose(sequence);
         let is_hedged_after_1_ms = |_: &u64| {
             node.tick(1);

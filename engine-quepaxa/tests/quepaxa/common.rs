@@ -12,13 +12,13 @@ pub(crate) use testkit::node::{ballot, request};
 
 pub(crate) use crate::cluster::{Cluster, DELAY_MS};
 
-pub(crate) type Node = testkit::node::Node<QuePaxaProtocol>;
+pub(crate) type QuePaxaNode = testkit::node::ProtocolNode<QuePaxaProtocol>;
 
 /// The epoch from slot 2 on.
 pub(crate) const EPOCH: Ballot = Ballot { round: 2, node: NodeId(1) };
 
 /// Returns node 2 of a new cluster.
-pub(crate) fn follower() -> Node {
+pub(crate) fn follower() -> QuePaxaNode {
     Cluster::of_three().into_node(2)
 }
 
@@ -85,7 +85,7 @@ pub(crate) fn learned(slot: u64, value: Value) -> Message {
 }
 
 /// Returns the bodies of the messages that may be sent, and leaves the messages in the outbox.
-pub(crate) fn bodies(node: &Node) -> impl Iterator<Item = &Body> {
+pub(crate) fn bodies(node: &QuePaxaNode) -> impl Iterator<Item = &Body> {
     node.outbox.iter().filter_map(|outgoing| match &outgoing.message {
         EngineMessage::Protocol(message) => Some(&message.body),
         _ => None,
@@ -93,19 +93,19 @@ pub(crate) fn bodies(node: &Node) -> impl Iterator<Item = &Body> {
 }
 
 /// Returns the last request on the slow path for this slot in the outbox.
-pub(crate) fn last_request(node: &Node, slot: u64) -> Option<SlotRequest> {
+pub(crate) fn last_request(node: &QuePaxaNode, slot: u64) -> Option<SlotRequest> {
     let lists = bodies(node).filter_map(|body| if let Body::Record(requests) = body { Some(requests) } else { None });
     lists.flat_map(SlotRuns::iter).filter(|(at, _)| at.0 == slot).map(|(_, request)| request.clone()).last()
 }
 
 /// Returns the responses on the slow path in the outbox.
-pub(crate) fn responses(node: &Node) -> Vec<SlotResponse> {
+pub(crate) fn responses(node: &QuePaxaNode) -> Vec<SlotResponse> {
     let lists = bodies(node).filter_map(|body| if let Body::Recorded(it) = body { Some(&it.slots) } else { None });
     lists.flat_map(SlotRuns::iter).map(|(_, response)| response.clone()).collect()
 }
 
 /// Returns the responses on the fast path in the outbox.
-pub(crate) fn run_responses(node: &Node) -> Vec<RunRecorded> {
+pub(crate) fn run_responses(node: &QuePaxaNode) -> Vec<RunRecorded> {
     bodies(node)
         .filter_map(|body| if let Body::RunRecorded(response) = body { Some(response.clone()) } else { None })
         .collect()

@@ -22,12 +22,12 @@ fn hedging_in(step: u64) -> Cluster {
 }
 
 /// Returns the step of the last request for slot 2.
-fn step_of(node: &Node) -> u64 {
+fn step_of(node: &QuePaxaNode) -> u64 {
     last_request(node, 2).unwrap().step.0
 }
 
 /// Returns the response of an empty recorder to the node's last request for slot 2, addressed to this process.
-fn response_to(node: &Node, proposer_boot: u64) -> Message {
+fn response_to(node: &QuePaxaNode, proposer_boot: u64) -> Message {
     let request = last_request(node, 2).unwrap();
     recorded(request.step, request.rank, proposer_boot)
 }

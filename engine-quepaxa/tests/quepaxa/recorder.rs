@@ -89,7 +89,7 @@ fn an_evicted_value_is_read_from_the_log_before_it_is_reported() {
     node.sync();
     node.receive(3, record_of(2, SlotRequest { wants_value: true, ..named(4, proposal(5, 3).rank) }));
     assert_eq!((node.unsynced.len(), responses(&node).len(), node.log_read.len()), (0, 0, 1));
-    node.answer_log_reads();
+    node.serve_log_reads();
     let response = responses(&node).pop().unwrap();
     assert_eq!(response.first.priority, Priority::LEADER);
     assert_eq!(response.value, Some(value(1)));
@@ -134,7 +134,7 @@ fn a_recorder_that_lags_serves_more_values_than_fit_in_its_memory() {
     for slot in 100..200 {
         for step in 4..=6 {
             node.receive(3, record(slot, step, proposal(5, 3)));
-            node.answer_log_reads();
+            node.serve_log_reads();
             node.sync();
             assert_eq!(responses(&node).pop().map(|response| response.step.0), Some(step), "slot {slot}");
             node.outbox.clear();

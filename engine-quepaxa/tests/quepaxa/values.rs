@@ -196,7 +196,7 @@ fn a_recorder_has_the_values_of_its_register_after_a_restart() {
         node.take();
         for (step, proposal) in [(4, proposal(1, 2)), (5, proposal(8, 1)), (4, proposal(1, 2))] {
             node.receive(3, record_of(2, SlotRequest { wants_value: true, ..named(step, proposal.rank) }));
-            node.answer_log_reads();
+            node.serve_log_reads();
             node.sync();
         }
         let mut values: Vec<Value> = responses(&node).into_iter().filter_map(|response| response.value).collect();
@@ -245,7 +245,7 @@ fn only_a_large_value_and_what_must_follow_it_use_the_replication_lane() {
     cluster.node(2).receive(1, record(3, 4, Proposal { value: Value::NOOP, ..proposal(5, 1) }));
     propose(&mut cluster, 2, LARGE);
     cluster.node(2).tick(DELAY_MS);
-    let lanes = |node: &Node, to: u64| -> Vec<(u64, Lane)> {
+    let lanes = |node: &QuePaxaNode, to: u64| -> Vec<(u64, Lane)> {
         let requests = node.outbox.iter().filter(|it| it.to.0 == to).filter_map(|it| match &it.message {
             EngineMessage::Protocol(Message { body: Body::Record(requests), .. }) => Some((requests, it.lane)),
             _ => None,

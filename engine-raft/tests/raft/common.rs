@@ -12,7 +12,7 @@ use engine_raft::RaftProtocol;
 use engine_raft::message::{Append, AppendOutcome, AppendReply, Heartbeat, HeartbeatReply, Message, RequestVote, Vote};
 pub(crate) use testkit::node::*;
 
-pub(crate) type Node = testkit::node::Node<RaftProtocol>;
+pub(crate) type RaftNode = testkit::node::ProtocolNode<RaftProtocol>;
 
 /// A disk with a log of these terms, all led by node 9, and a hard state.
 pub(crate) fn disk(terms: &[u64], hard_state: Ballot, commit: u64) -> Disk {
@@ -72,7 +72,7 @@ pub(crate) fn log_start() -> LogId {
 }
 
 /// Elects node 1 of three in its next term, by the vote of node 2.
-pub(crate) fn elect(node: &mut Node) {
+pub(crate) fn elect(node: &mut RaftNode) {
     node.step(Input::Campaign);
     node.sync();
     let term = node.ballot().round;
@@ -81,7 +81,7 @@ pub(crate) fn elect(node: &mut Node) {
 }
 
 /// The read round of the last heartbeat sent.
-pub(crate) fn last_read_round(node: &mut Node) -> u64 {
+pub(crate) fn last_read_round(node: &mut RaftNode) -> u64 {
     let rounds = node.sent().into_iter().filter_map(|(_, message)| match message {
         Message::Heartbeat(heartbeat) => Some(heartbeat.round),
         _ => None,
@@ -90,8 +90,8 @@ pub(crate) fn last_read_round(node: &mut Node) -> u64 {
 }
 
 /// Node 1 of three leads in term 1, and its no-op is committed.
-pub(crate) fn leader() -> Node {
-    let mut node = Node::blank(1);
+pub(crate) fn leader() -> RaftNode {
+    let mut node = RaftNode::blank(1);
     elect(&mut node);
     node.sync();
     node.receive(2, matched(1, 1, 1));
@@ -104,17 +104,17 @@ pub(crate) fn leader() -> Node {
 
 /// Nodes whose messages arrive at once. Nodes in `cut` send and receive nothing.
 pub(crate) struct Cluster {
-    pub(crate) nodes: BTreeMap<u64, Node>,
+    pub(crate) nodes: BTreeMap<u64, RaftNode>,
     pub(crate) cut: BTreeSet<u64>,
 }
 
 impl Cluster {
     pub(crate) fn of(ids: &[u64], founders: &[u64], settings: impl Fn(u64) -> EngineConfig) -> Cluster {
-        let node = |id: u64| (id, Node::on(settings(id), voters(founders), Disk::default()));
+        let node = |id: u64| (id, RaftNode::on(settings(id), voters(founders), Disk::default()));
         Cluster { nodes: ids.iter().copied().map(node).collect(), cut: BTreeSet::new() }
     }
 
-    pub(crate) fn node(&mut self, id: u64) -> &mut Node {
+    pub(crate) fn node(&mut self, id: u64) -> &mut RaftNode {
         self.nodes.get_mut(&id).unwrap()
     }
 
@@ -133,7 +133,7 @@ impl Cluster {
             for (id, node) in &mut self.nodes {
                 node.sync();
                 node.apply();
-                node.answer_log_reads();
+                node.serve_log_reads();
                 sent.extend(node.sent_any().into_iter().map(|(to, message)| (*id, to, message)));
             }
             sent.retain(|(from, to, _)| {

@@ -13,7 +13,7 @@ fn append_of(index: u64) -> Message {
 }
 
 /// Delivers these entries one by one, and returns whether the follower has kept each as an early append.
-fn kept(follower: &mut Node, indexes: &[u64]) -> Vec<bool> {
+fn kept(follower: &mut RaftNode, indexes: &[u64]) -> Vec<bool> {
     indexes.iter().for_each(|index| follower.receive(1, append_of(*index)));
     follower.sync();
     let is_early =
@@ -23,7 +23,7 @@ fn kept(follower: &mut Node, indexes: &[u64]) -> Vec<bool> {
 
 #[test]
 fn early_appends_enter_the_log_only_when_the_gap_closes() {
-    let mut node = Node::blank(2);
+    let mut node = RaftNode::blank(2);
     assert_eq!(kept(&mut node, &[3, 2, 5]), [true; 3]);
     node.receive(1, heartbeat(1, 1, 5, 0, 1));
     assert_eq!((node.last(), node.commit(), node.disk.entries.len()), (0, 0, 0));
@@ -35,7 +35,7 @@ fn early_appends_enter_the_log_only_when_the_gap_closes() {
 
 #[test]
 fn early_appends_are_dropped_with_the_term() {
-    let mut node = Node::blank(2);
+    let mut node = RaftNode::blank(2);
     assert_eq!(kept(&mut node, &[2]), [true]);
     node.receive(3, append(2, 3, log_start(), vec![entry(1, 1, 1), entry(2, 2, 3)], 0));
     node.sync();
@@ -48,7 +48,7 @@ fn early_appends_are_bounded_in_messages_and_bytes() {
     let few = Limits { inflight_messages_max: 2, ..Limits::default() };
     let small = Limits { inflight_bytes_max: 2 * entry(1, 1, 1).size_bytes(), ..Limits::default() };
     for limits in [few, small] {
-        let mut node = Node::on(EngineConfig { limits, ..config(2) }, voters(&[1, 2, 3]), Disk::default());
+        let mut node = RaftNode::on(EngineConfig { limits, ..config(2) }, voters(&[1, 2, 3]), Disk::default());
         assert_eq!(kept(&mut node, &[2, 2, 3, 4]), [true, true, true, false]);
         assert_eq!(kept(&mut node, &[1]), [false]);
         assert_eq!(kept(&mut node, &[5, 6]), [true, true], "accepted appends free their capacity");
@@ -59,15 +59,15 @@ fn early_appends_are_bounded_in_messages_and_bytes() {
 fn without_the_option_an_early_append_is_rejected() {
     let mut settings = config(2);
     settings.options.set(&EARLY_APPENDS, OptionValue::Bool(false));
-    let mut node = Node::on(settings, voters(&[1, 2, 3]), Disk::default());
+    let mut node = RaftNode::on(settings, voters(&[1, 2, 3]), Disk::default());
     assert_eq!(kept(&mut node, &[2, 1]), [false, false]);
     assert_eq!(node.last(), 1);
 }
 
 /// Node 1 leads and has sent the entries 2 to 6. Node 2 has received 3, 4 and 6, and has replied.
-fn with_two_gaps(limits: Limits) -> (Node, Node) {
-    let mut node = Node::on(EngineConfig { limits, ..config(1) }, voters(&[1, 2, 3]), Disk::default());
-    let mut follower = Node::blank(2);
+fn with_two_gaps(limits: Limits) -> (RaftNode, RaftNode) {
+    let mut node = RaftNode::on(EngineConfig { limits, ..config(1) }, voters(&[1, 2, 3]), Disk::default());
+    let mut follower = RaftNode::blank(2);
     elect(&mut node);
     exchange(&mut node, &mut follower);
     (1..=5).for_each(|sequence| node.propose(sequence));
@@ -79,7 +79,7 @@ fn with_two_gaps(limits: Limits) -> (Node, Node) {
 }
 
 /// Delivers the leader's messages, and then the replies.
-fn exchange(node: &mut Node, follower: &mut Node) {
+fn exchange(node: &mut RaftNode, follower: &mut RaftNode) {
     node.sent_to(2).into_iter().for_each(|message| follower.receive(1, message));
     follower.sync();
     follower.sent_to(1).into_iter().for_each(|message| node.receive(2, message));

@@ -11,7 +11,7 @@ fn a_candidate_with_an_outdated_log_gets_no_vote() {
     for (last, granted) in
         [(log_id(9, 2, 9), false), (log_id(2, 3, 9), false), (log_id(3, 3, 9), true), (log_id(1, 4, 9), true)]
     {
-        let mut node = Node::with_disk(1, disk(&[1, 3, 3], ballot(3, 0), 0));
+        let mut node = RaftNode::with_disk(1, disk(&[1, 3, 3], ballot(3, 0), 0));
         node.receive(2, request_vote(5, 2, last));
         node.sync();
         assert_eq!(node.sent_to(2), [vote(5, 2, granted)], "for a log that ends at {last:?}");
@@ -21,7 +21,7 @@ fn a_candidate_with_an_outdated_log_gets_no_vote() {
 #[test]
 fn a_slow_write_extends_the_election_timeout_only_after_a_granted_vote() {
     for (last, role) in [(log_id(1, 1, 9), Role::Candidate), (log_id(2, 1, 9), Role::Follower)] {
-        let mut node = Node::with_disk(1, disk(&[1, 1], ballot(1, 0), 0));
+        let mut node = RaftNode::with_disk(1, disk(&[1, 1], ballot(1, 0), 0));
         node.receive(2, request_vote(2, 2, last));
         node.tick(1500);
         node.sync();
@@ -33,7 +33,7 @@ fn a_slow_write_extends_the_election_timeout_only_after_a_granted_vote() {
 #[test]
 fn an_unknown_voter_with_a_better_log_campaigns_first_but_only_once_in_a_term() {
     let pre_votes = |requests: u64, candidate: u64, last| {
-        let mut node = Node::with_disk(1, disk(&[1, 1], ballot(5, 1), 0));
+        let mut node = RaftNode::with_disk(1, disk(&[1, 1], ballot(5, 1), 0));
         for _ in 0..requests {
             node.receive(candidate, request_vote(4, candidate, last));
             node.tick(199);
@@ -48,22 +48,22 @@ fn an_unknown_voter_with_a_better_log_campaigns_first_but_only_once_in_a_term() 
 
 #[test]
 fn a_rejected_pre_vote_raises_the_candidates_term() {
-    let mut long = Node::with_disk(1, disk(&[1, 1, 1], ballot(3, 0), 0));
-    let mut short = Node::with_disk(2, disk(&[1], ballot(5, 0), 0));
+    let mut long = RaftNode::with_disk(1, disk(&[1, 1, 1], ballot(3, 0), 0));
+    let mut short = RaftNode::with_disk(2, disk(&[1], ballot(5, 0), 0));
     long.tick(200);
     for granted in [false, true] {
         let question = long.sent_to(2).pop().unwrap();
         short.receive(1, question);
-        let answer = short.sent_to(1).pop().unwrap();
-        assert!(matches!(&answer, Message::PreVoteReply(reply) if reply.granted == granted), "{answer:?}");
-        long.receive(2, answer);
+        let response = short.sent_to(1).pop().unwrap();
+        assert!(matches!(&response, Message::PreVoteReply(reply) if reply.granted == granted), "{response:?}");
+        long.receive(2, response);
     }
     assert_eq!((long.ballot().round, long.role()), (6, Role::Candidate), "above the shorter log's term");
 }
 
 #[test]
 fn a_vote_request_is_repeated_every_interval() {
-    let mut node = Node::blank(1);
+    let mut node = RaftNode::blank(1);
     node.step(Input::Campaign);
     node.sync();
     node.sent();
@@ -77,7 +77,7 @@ fn a_vote_request_is_repeated_every_interval() {
 fn a_learner_votes_but_does_not_campaign() {
     let mut members = voters(&[2, 3]);
     members.learners.insert(NodeId(1));
-    let mut node = Node::on(config(1), members, Disk::default());
+    let mut node = RaftNode::on(config(1), members, Disk::default());
     node.tick(10_000);
     node.step(Input::Campaign);
     assert_eq!((node.role(), node.ballot().round), (Role::Learner, 0));
@@ -120,7 +120,7 @@ fn a_learner_whose_log_blocks_every_voter_is_elected_and_hands_over() {
 
 #[test]
 fn a_leader_of_an_earlier_term_steps_down_when_rejected() {
-    let mut node = Node::with_disk(2, disk(&[], ballot(7, 0), 0));
+    let mut node = RaftNode::with_disk(2, disk(&[], ballot(7, 0), 0));
     let mut old = leader();
     node.receive(1, heartbeat(1, 1, 0, 0, 1));
     let nack = node.sent_to(1).pop().unwrap();
@@ -131,7 +131,7 @@ fn a_leader_of_an_earlier_term_steps_down_when_rejected() {
 #[test]
 fn a_candidate_that_becomes_the_only_voter_leads_once_its_lease_grant_expires() {
     let hard_state = HardState { ballot: ballot(1, 2), lease_grant: Duration::from_millis(100) }.encode();
-    let mut node = Node::with_disk(1, Disk { hard_state: Some(hard_state), ..Disk::default() });
+    let mut node = RaftNode::with_disk(1, Disk { hard_state: Some(hard_state), ..Disk::default() });
     let membership = initial_members(&[1]);
     let (base, log_time) = (log_id(5, 1, 2), LogTime::default());
     node.step(Input::SnapshotInstalled { base, log_time, membership, duplicates: Default::default() });

@@ -12,7 +12,7 @@ fn stamped(entry: &SharedEntry, millis: u64) -> SharedEntry {
 #[test]
 fn a_leader_does_not_continue_from_the_timestamp_of_a_removed_entry() {
     let entries = [stamped(&entry(1, 1, 9), 100), stamped(&entry(2, 1, 9), 200), stamped(&entry(3, 1, 9), 5_000)];
-    let mut node = Node::with_disk(1, Disk::of(entries, ballot(1, 0), 1));
+    let mut node = RaftNode::with_disk(1, Disk::of(entries, ballot(1, 0), 1));
     node.receive(2, append(2, 2, log_id(1, 1, 9), vec![entry(2, 2, 2)], 1));
     node.sync();
     node.step(Input::Campaign);

@@ -4,7 +4,7 @@ use crate::common::*;
 use consensus_api::{Input, LogId, LogIndex, ReadMode, SharedEntry, StoreId};
 use engine_raft::message::{Fetch, Fetched, Message, Nack, ReadReport};
 
-fn read(node: &mut Node) {
+fn read(node: &mut RaftNode) {
     node.step(Input::Read { id: request(1, 1), mode: ReadMode::Quorum });
 }
 
@@ -20,17 +20,17 @@ fn fetched(term: u64, entries: Vec<SharedEntry>) -> Message {
     Message::Fetched(Fetched { term, entries: entries.into() })
 }
 
-fn read_indexes(node: &Node) -> Vec<u64> {
+fn read_indexes(node: &RaftNode) -> Vec<u64> {
     node.reads_ready.iter().map(|ready| ready.index.0).collect()
 }
 
-fn fetches(node: &mut Node) -> Vec<(u64, Message)> {
+fn fetches(node: &mut RaftNode) -> Vec<(u64, Message)> {
     node.sent().into_iter().filter(|(_, message)| matches!(message, Message::Fetch(_))).collect()
 }
 
 #[test]
 fn a_read_waits_for_an_entry_that_may_be_committed() {
-    let mut node = Node::with_disk(1, disk(&[1], ballot(1, 0), 1));
+    let mut node = RaftNode::with_disk(1, disk(&[1], ballot(1, 0), 1));
     read(&mut node);
     node.receive(2, report(1, log_id(2, 1, 9), 1));
     assert_eq!(read_indexes(&node), []);
@@ -40,7 +40,7 @@ fn a_read_waits_for_an_entry_that_may_be_committed() {
 
 #[test]
 fn a_read_does_not_wait_for_the_entries_of_a_term_that_a_commit_has_superseded() {
-    let mut node = Node::with_disk(1, disk(&[1, 2], ballot(2, 0), 2));
+    let mut node = RaftNode::with_disk(1, disk(&[1, 2], ballot(2, 0), 2));
     read(&mut node);
     node.receive(2, report(1, log_id(100, 1, 9), 1));
     assert_eq!(read_indexes(&node), [2]);
@@ -48,7 +48,7 @@ fn a_read_does_not_wait_for_the_entries_of_a_term_that_a_commit_has_superseded()
 
 #[test]
 fn fetched_entries_replace_a_stale_suffix_and_end_its_term() {
-    let mut node = Node::blank(1);
+    let mut node = RaftNode::blank(1);
     node.receive(3, append(5, 3, log_start(), vec![entry(1, 5, 3), entry(2, 5, 3)], 0));
     node.sync();
     node.sent();
@@ -61,18 +61,18 @@ fn fetched_entries_replace_a_stale_suffix_and_end_its_term() {
 
 #[test]
 fn only_committed_entries_are_fetched_from_the_cache_or_the_log_store() {
-    let mut node = Node::with_disk(1, disk(&[1; 6], ballot(2, 0), 5));
+    let mut node = RaftNode::with_disk(1, disk(&[1; 6], ballot(2, 0), 5));
     node.receive(2, fetch(5));
     node.receive(2, fetch(6));
     assert_eq!(node.sent_to(2), [fetched(2, vec![entry(5, 1, 9)]), fetched(2, vec![])]);
     node.receive(2, fetch(1));
-    node.answer_log_reads();
+    node.serve_log_reads();
     assert_eq!(node.sent_to(2), [fetched(2, (1..=5).map(|index| entry(index, 1, 9)).collect())]);
 }
 
 #[test]
 fn a_reader_gives_its_leader_a_heartbeat_interval_before_it_fetches() {
-    let mut node = Node::blank(1);
+    let mut node = RaftNode::blank(1);
     node.receive(3, heartbeat(1, 3, 0, 0, 1));
     read(&mut node);
     node.receive(2, report(1, log_id(2, 1, 3), 2));
@@ -86,7 +86,7 @@ fn a_reader_gives_its_leader_a_heartbeat_interval_before_it_fetches() {
 
 #[test]
 fn a_page_is_requested_again_only_if_it_is_lost_or_its_source_is_silent() {
-    let mut node = Node::blank(1);
+    let mut node = RaftNode::blank(1);
     read(&mut node);
     node.receive(2, report(1, log_id(2, 1, 3), 2));
     node.receive(3, report(1, log_id(2, 1, 3), 1));
@@ -101,7 +101,7 @@ fn a_page_is_requested_again_only_if_it_is_lost_or_its_source_is_silent() {
 
 #[test]
 fn a_read_starts_again_when_another_configuration_is_committed() {
-    let mut node = Node::blank(1);
+    let mut node = RaftNode::blank(1);
     read(&mut node);
     node.receive(2, report(1, log_id(1, 1, 2), 1));
     node.receive(2, fetched(1, vec![config_entry(1, 1, 2, members(1, &[1, 2, 3, 4], &[]))]));
@@ -116,7 +116,7 @@ fn the_report_of_a_new_disk_does_not_count_for_the_old_one() {
     let mut returned = members(2, &[1, 2], &[3]);
     returned.members.values_mut().last().unwrap().store = StoreId(33);
     let log = [config_entry(1, 1, 2, members(1, &[1, 2], &[])), config_entry(2, 1, 2, returned)];
-    let mut node = Node::with_disk(1, Disk::of(log, ballot(1, 0), 0));
+    let mut node = RaftNode::with_disk(1, Disk::of(log, ballot(1, 0), 0));
     read(&mut node);
     node.receive(3, report(1, log_id(2, 1, 2), 2));
     assert_eq!(fetches(&mut node), []);
@@ -126,7 +126,7 @@ fn the_report_of_a_new_disk_does_not_count_for_the_old_one() {
 
 #[test]
 fn an_open_round_queries_the_voters_that_have_reported() {
-    let mut node = Node::on(config(1), voters(&[1, 2, 3, 4, 5]), disk(&[1], ballot(1, 0), 1));
+    let mut node = RaftNode::on(config(1), voters(&[1, 2, 3, 4, 5]), disk(&[1], ballot(1, 0), 1));
     read(&mut node);
     node.receive(2, report(1, log_id(2, 1, 9), 1));
     node.sent();

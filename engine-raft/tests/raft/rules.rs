@@ -17,7 +17,7 @@ fn timeout_now_waits_for_no_write_but_the_resulting_vote_request_does() {
     old.receive(2, matched(1, 1, 2));
     assert!(!old.unsynced.is_empty(), "its own copy is not durable yet");
     let timeout_now = old.sent_to(2).into_iter().find(|message| matches!(message, Message::TimeoutNow(_))).unwrap();
-    let mut next = Node::blank(2);
+    let mut next = RaftNode::blank(2);
     next.receive(1, append(1, 1, log_start(), vec![entry(1, 1, 1), entry(2, 1, 1)], 1));
     next.sync();
     next.sent();
@@ -29,7 +29,7 @@ fn timeout_now_waits_for_no_write_but_the_resulting_vote_request_does() {
 
 #[test]
 fn the_completion_of_an_overwritten_write_does_not_acknowledge_the_new_entry() {
-    let mut node = Node::blank(1);
+    let mut node = RaftNode::blank(1);
     node.receive(2, append(2, 2, log_start(), vec![entry(1, 2, 2)], 0));
     node.receive(3, append(3, 3, log_start(), vec![entry(1, 3, 3)], 0));
     assert_eq!(node.unsynced.len(), 2);
@@ -41,7 +41,7 @@ fn the_completion_of_an_overwritten_write_does_not_acknowledge_the_new_entry() {
 
 #[test]
 fn a_restart_keeps_term_and_vote() {
-    let mut node = Node::blank(1);
+    let mut node = RaftNode::blank(1);
     node.receive(2, request_vote(4, 2, log_start()));
     node.sync();
     node.restart(0);
@@ -56,7 +56,7 @@ fn a_restart_keeps_term_and_vote() {
 
 #[test]
 fn an_entry_of_an_earlier_term_is_not_committed_by_counting_copies() {
-    let mut node = Node::with_disk(1, disk(&[1, 2], ballot(3, 0), 1));
+    let mut node = RaftNode::with_disk(1, disk(&[1, 2], ballot(3, 0), 1));
     elect(&mut node);
     node.receive(2, matched(4, 1, 2));
     node.receive(3, matched(4, 1, 2));
@@ -68,12 +68,12 @@ fn an_entry_of_an_earlier_term_is_not_committed_by_counting_copies() {
 
 #[test]
 fn logs_are_matched_in_one_round_trip_per_differing_term() {
-    let mut node = Node::with_disk(1, disk(&[1, 1, 1, 1, 1, 4, 4, 6, 6, 6], ballot(6, 0), 5));
-    let mut follower = Node::with_disk(2, disk(&[1, 1, 1, 1, 1, 2, 2, 2, 3, 3, 3, 3], ballot(6, 0), 5));
+    let mut node = RaftNode::with_disk(1, disk(&[1, 1, 1, 1, 1, 4, 4, 6, 6, 6], ballot(6, 0), 5));
+    let mut follower = RaftNode::with_disk(2, disk(&[1, 1, 1, 1, 1, 2, 2, 2, 3, 3, 3, 3], ballot(6, 0), 5));
     elect(&mut node);
     let mut conflicts = Vec::new();
     for _ in 0..6 {
-        node.answer_log_reads();
+        node.serve_log_reads();
         for message in node.sent_to(2) {
             follower.receive(1, message);
         }
@@ -95,7 +95,7 @@ fn logs_are_matched_in_one_round_trip_per_differing_term() {
 }
 
 #[test]
-fn a_late_answer_to_an_earlier_probe_is_ignored() {
+fn a_late_response_to_an_earlier_probe_is_ignored() {
     let mut node = leader();
     node.propose(1);
     node.receive(2, matched(1, 1, 2));
@@ -110,7 +110,7 @@ fn a_late_answer_to_an_earlier_probe_is_ignored() {
 
 #[test]
 fn a_repeated_append_neither_appends_again_nor_truncates_the_log() {
-    let mut node = Node::blank(1);
+    let mut node = RaftNode::blank(1);
     let first = append(1, 2, log_start(), vec![entry(1, 1, 2)], 0);
     node.receive(2, first.clone());
     node.receive(2, append(1, 2, log_id(1, 1, 2), vec![entry(2, 1, 2), entry(3, 1, 2)], 0));
@@ -124,7 +124,7 @@ fn a_repeated_append_neither_appends_again_nor_truncates_the_log() {
 
 #[test]
 fn only_conflicting_entries_are_removed() {
-    let mut node = Node::with_disk(1, disk(&[1, 2, 2, 2], ballot(2, 0), 1));
+    let mut node = RaftNode::with_disk(1, disk(&[1, 2, 2, 2], ballot(2, 0), 1));
     node.receive(3, append(3, 3, log_id(1, 1, 9), vec![entry(2, 2, 9), entry(3, 3, 3)], 0));
     node.sync();
     assert_eq!(node.last(), 3);
@@ -134,7 +134,7 @@ fn only_conflicting_entries_are_removed() {
 
 #[test]
 fn the_commit_index_never_exceeds_the_verified_entries() {
-    let mut node = Node::with_disk(1, disk(&[1, 2, 2], ballot(2, 0), 1));
+    let mut node = RaftNode::with_disk(1, disk(&[1, 2, 2], ballot(2, 0), 1));
     node.receive(3, heartbeat(3, 3, 3, 0, 1));
     assert_eq!(node.commit(), 1, "entries 2 and 3 are from another leader");
     node.receive(3, append(3, 3, log_id(1, 1, 9), vec![entry(2, 3, 3), entry(3, 3, 3)], 1));
@@ -143,7 +143,7 @@ fn the_commit_index_never_exceeds_the_verified_entries() {
 
 #[test]
 fn a_restarted_follower_commits_acknowledged_entries_without_a_new_one() {
-    let mut node = Node::blank(2);
+    let mut node = RaftNode::blank(2);
     node.receive(1, append(1, 1, log_start(), vec![entry(1, 1, 1)], 0));
     node.sync();
     node.restart(0);
@@ -152,7 +152,7 @@ fn a_restarted_follower_commits_acknowledged_entries_without_a_new_one() {
 }
 
 #[test]
-fn without_new_entries_the_commit_index_is_sent_by_itself_and_answered_once() {
+fn without_new_entries_the_commit_index_is_sent_by_itself_and_acknowledged_once() {
     let mut node = leader();
     node.propose(1);
     node.sync();
@@ -166,7 +166,7 @@ fn without_new_entries_the_commit_index_is_sent_by_itself_and_answered_once() {
         matches!(&heartbeats[..], [Message::Heartbeat(heartbeat)] if heartbeat.commit == LogIndex(2)),
         "{heartbeats:?}"
     );
-    let mut follower = Node::blank(2);
+    let mut follower = RaftNode::blank(2);
     follower.receive(1, append(1, 1, log_start(), vec![entry(1, 1, 1), entry(2, 1, 1)], 1));
     follower.sync();
     follower.sent();
@@ -181,7 +181,7 @@ fn a_follower_far_behind_catches_up_from_the_log_store() {
     let mut settings = config(1);
     settings.limits.cache_bytes_max = 500;
     settings.limits.message_bytes_max = 2_000;
-    let mut node = Node::on(settings, voters(&[1, 2, 3]), Disk::default());
+    let mut node = RaftNode::on(settings, voters(&[1, 2, 3]), Disk::default());
     elect(&mut node);
     for sequence in 1..=1_000 {
         node.propose(sequence);
@@ -189,14 +189,14 @@ fn a_follower_far_behind_catches_up_from_the_log_store() {
         node.receive(3, matched(1, 1, node.last()));
     }
     assert_eq!(node.commit(), 1_001);
-    let mut follower = Node::blank(2);
+    let mut follower = RaftNode::blank(2);
     let mut rounds = 0;
     while follower.last() < 1_001 {
         rounds += 1;
         assert!(rounds < 200, "it stopped at {}", follower.last());
         node.advance_clock(10);
         node.receive(3, heartbeat_reply(1, 1, 0));
-        node.answer_log_reads();
+        node.serve_log_reads();
         for message in node.sent_to(2) {
             follower.receive(1, message);
         }
@@ -215,7 +215,7 @@ fn log_ends_at(prev: u64, x_len: u64) -> Message {
 }
 
 /// The first and last index of each message with entries, or the index that an empty one asks about.
-pub(crate) fn appends_to_2(node: &mut Node) -> Vec<(u64, u64)> {
+pub(crate) fn appends_to_2(node: &mut RaftNode) -> Vec<(u64, u64)> {
     let appends = node.sent_to(2).into_iter().filter_map(|message| match message {
         Message::Append(append) => Some((append.prev.index.0 + 1, append.prev.index.0 + append.entries.len() as u64)),
         _ => None,
@@ -249,7 +249,7 @@ fn a_new_leader_sends_its_first_command_without_waiting_for_a_reply() {
     for (is_on, sent) in [(true, vec![(1, 1), (2, 2)]), (false, vec![(1, 1)])] {
         let mut settings = config(1);
         settings.options.set(&OPTIMISTIC_APPENDS, OptionValue::Bool(is_on));
-        let mut node = Node::on(settings, voters(&[1, 2, 3]), Disk::default());
+        let mut node = RaftNode::on(settings, voters(&[1, 2, 3]), Disk::default());
         elect(&mut node);
         node.propose(1);
         assert_eq!(appends_to_2(&mut node), sent);
@@ -258,8 +258,8 @@ fn a_new_leader_sends_its_first_command_without_waiting_for_a_reply() {
 
 #[test]
 fn a_new_leader_goes_back_at_once_if_a_peer_lacks_its_log() {
-    let mut node = Node::with_disk(1, disk(&[1, 1, 1], ballot(1, 0), 1));
-    let mut follower = Node::with_disk(2, disk(&[1], ballot(1, 0), 1));
+    let mut node = RaftNode::with_disk(1, disk(&[1, 1, 1], ballot(1, 0), 1));
+    let mut follower = RaftNode::with_disk(2, disk(&[1], ballot(1, 0), 1));
     elect(&mut node);
     node.propose(1);
     node.sync();
@@ -277,7 +277,7 @@ fn requests_beyond_a_limit_are_rejected() {
     let mut settings = config(1);
     settings.limits.uncommitted_entries_max = 2;
     settings.limits.command_bytes_max = 100;
-    let mut node = Node::on(settings, voters(&[1, 2, 3]), Disk::default());
+    let mut node = RaftNode::on(settings, voters(&[1, 2, 3]), Disk::default());
     node.propose(1);
     elect(&mut node);
     node.propose(2);
@@ -296,10 +296,10 @@ fn a_follower_whose_disk_hangs_is_sent_no_more_than_the_memory_limit() {
     settings.limits.cache_bytes_max = 20_000;
     settings.limits.uncommitted_bytes_max = 20_000;
     settings.limits.inflight_bytes_max = 20_000;
-    let mut leader = Node::on(settings.clone(), voters(&[1, 2, 3]), Disk::default());
+    let mut leader = RaftNode::on(settings.clone(), voters(&[1, 2, 3]), Disk::default());
     elect(&mut leader);
     settings.node.0 = 3;
-    let mut follower = Node::on(settings, voters(&[1, 2, 3]), Disk::default());
+    let mut follower = RaftNode::on(settings, voters(&[1, 2, 3]), Disk::default());
     follower.receive(1, append(1, 1, log_start(), Vec::new(), 0));
     follower.sync();
     for round in 1..=2_000 {

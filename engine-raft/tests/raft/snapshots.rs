@@ -13,7 +13,7 @@ fn a_peer_that_needs_trimmed_entries_gets_a_snapshot_and_then_the_rest() {
     let mut disk = disk(&[1, 1, 1], ballot(1, 0), 3);
     disk.applied = LogIndex(3);
     disk.trim(log_id(3, 1, 9));
-    let mut node = Node::with_disk(1, disk);
+    let mut node = RaftNode::with_disk(1, disk);
     elect(&mut node);
     node.sent();
     let conflict = Conflict { prev: LogIndex(3), x_term: None, x_index: LogIndex::ZERO, x_len: LogIndex(1) };
@@ -31,7 +31,7 @@ fn a_peer_that_needs_trimmed_entries_gets_a_snapshot_and_then_the_rest() {
 #[test]
 fn a_snapshot_keeps_the_entries_after_it_only_if_the_log_has_its_last_entry() {
     for (terms, kept) in [([1, 1, 2, 2], 4), ([1, 1, 1, 1], 3)] {
-        let mut node = Node::with_disk(1, disk(&terms, ballot(2, 0), 0));
+        let mut node = RaftNode::with_disk(1, disk(&terms, ballot(2, 0), 0));
         let base = log_id(3, 2, 9);
         let membership = initial_members(&[1, 2, 3]);
         node.disk.trim(base);
@@ -89,7 +89,7 @@ fn snapshot(base: LogId) -> Input<EngineMessage<Message>> {
 
 #[test]
 fn an_installed_snapshot_keeps_term_and_vote() {
-    let mut node = Node::with_disk(1, disk(&[1], ballot(7, 3), 1));
+    let mut node = RaftNode::with_disk(1, disk(&[1], ballot(7, 3), 1));
     let base = log_id(6, 4, 2);
     node.disk.trim(base);
     node.step(snapshot(base));
@@ -101,7 +101,7 @@ fn an_installed_snapshot_keeps_term_and_vote() {
 
 #[test]
 fn a_late_snapshot_keeps_the_entries_of_a_newer_leader() {
-    let mut node = Node::with_disk(1, disk(&[2, 2, 2], ballot(2, 0), 0));
+    let mut node = RaftNode::with_disk(1, disk(&[2, 2, 2], ballot(2, 0), 0));
     node.receive(3, append(4, 3, log_id(3, 2, 9), vec![entry(4, 4, 3), entry(5, 4, 3)], 0));
     node.sync();
     node.disk.trim(log_id(3, 2, 9));
@@ -114,7 +114,7 @@ fn a_late_snapshot_keeps_the_entries_of_a_newer_leader() {
 
 #[test]
 fn a_follower_accepts_the_leaders_entries_after_a_snapshot() {
-    let mut node = Node::with_disk(1, disk(&[2, 2, 2], ballot(2, 0), 0));
+    let mut node = RaftNode::with_disk(1, disk(&[2, 2, 2], ballot(2, 0), 0));
     node.receive(3, heartbeat(4, 3, 3, 0, 1));
     node.step(snapshot(log_id(3, 4, 3)));
     assert_eq!((node.ballot().round, node.commit(), node.last()), (4, 3, 3));
@@ -150,7 +150,7 @@ fn a_leader_continues_after_a_snapshot_of_entries_that_it_has_committed() {
 /// another one there, does not know of it yet.
 #[test]
 fn a_snapshot_ends_the_term_if_it_conflicts_with_acknowledged_entries() {
-    let mut node = Node::blank(1);
+    let mut node = RaftNode::blank(1);
     node.receive(3, append(5, 3, log_start(), vec![entry(1, 5, 3), entry(2, 5, 3)], 0));
     node.sync();
     node.sent();
@@ -166,7 +166,7 @@ fn a_snapshot_ends_the_term_if_it_conflicts_with_acknowledged_entries() {
 #[test]
 fn a_snapshot_ends_the_term_if_it_conflicts_with_entries_acknowledged_before_a_restart() {
     for term in [5, 4] {
-        let mut node = Node::blank(1);
+        let mut node = RaftNode::blank(1);
         node.receive(3, append(5, 3, log_start(), vec![entry(1, term, 3), entry(2, term, 3)], 0));
         node.sync();
         node.restart(0);
@@ -181,7 +181,7 @@ fn a_snapshot_ends_the_term_if_it_conflicts_with_entries_acknowledged_before_a_r
 
 #[test]
 fn a_snapshot_of_the_current_term_does_not_end_it_after_a_restart() {
-    let mut node = Node::with_disk(1, disk(&[4, 4], ballot(5, 0), 0));
+    let mut node = RaftNode::with_disk(1, disk(&[4, 4], ballot(5, 0), 0));
     node.install(log_id(1, 5, 3), initial_members(&[1, 2, 3]));
     assert_eq!((node.ballot().round, node.last()), (5, 1));
 }
@@ -214,7 +214,7 @@ fn recovery_writes_the_later_term_of_a_snapshot_before_it_reveals_the_term() {
 #[test]
 fn a_snapshot_is_not_followed_by_entries_of_a_leader_with_a_conflicting_log() {
     for first in [0, 1] {
-        let mut node = Node::with_disk(1, disk(&[], ballot(4, 0), 0));
+        let mut node = RaftNode::with_disk(1, disk(&[], ballot(4, 0), 0));
         node.step(snapshot(log_id(1, 3, 2)));
         let prev = if first == 0 { log_start() } else { log_id(1, 5, 3) };
         let entries = (first + 1..=2).map(|index| entry(index, 5, 3)).collect();
@@ -226,8 +226,8 @@ fn a_snapshot_is_not_followed_by_entries_of_a_leader_with_a_conflicting_log() {
 
 /// Figure 8 with seven voters: node 1 is elected in term 5 with entry 1 of term 3. The leader of term 7 commits entries of
 /// term 3 with the nodes 4 to 7, and only its snapshots reach the nodes 1 and 2. Node 1 still waits for its votes.
-fn stale_candidate_and_follower() -> (Node, Node) {
-    let on = |id, terms| Node::on(config(id), voters(&SEVEN), disk(terms, ballot(4, 0), 0));
+fn stale_candidate_and_follower() -> (RaftNode, RaftNode) {
+    let on = |id, terms| RaftNode::on(config(id), voters(&SEVEN), disk(terms, ballot(4, 0), 0));
     let mut candidate = on(1, &[3]);
     candidate.step(Input::Campaign);
     candidate.sync();
@@ -237,12 +237,12 @@ fn stale_candidate_and_follower() -> (Node, Node) {
 
 const SEVEN: [u64; 7] = [1, 2, 3, 4, 5, 6, 7];
 
-fn deliver_votes(candidate: &mut Node) {
+fn deliver_votes(candidate: &mut RaftNode) {
     (4..=6).for_each(|voter| candidate.receive(voter, vote(5, 1, true)));
 }
 
 /// Delivers the messages of node 1 to node 2, and then the replies.
-fn exchange(leader: &mut Node, follower: &mut Node) {
+fn exchange(leader: &mut RaftNode, follower: &mut RaftNode) {
     leader.sent_to(2).into_iter().for_each(|message| follower.receive(1, message));
     follower.sync();
     follower.sent_to(1).into_iter().for_each(|message| leader.receive(2, message));
@@ -264,7 +264,7 @@ fn a_later_leaders_snapshot_acknowledges_no_entries_of_a_deposed_leader() {
 
 #[test]
 fn a_snapshot_is_acknowledged_only_as_far_as_the_leader_is_known_to_have_it() {
-    let mut node = Node::blank(2);
+    let mut node = RaftNode::blank(2);
     node.install(log_id(4, 3, 9), initial_members(&[1, 2, 3]));
     for (commit, through) in [(0, 1), (3, 3), (9, 4)] {
         node.receive(1, append(5, 1, log_id(1, 3, 9), vec![], commit));
@@ -291,15 +291,15 @@ fn a_deposed_leader_does_not_announce_the_commit_index_of_a_later_leaders_snapsh
 }
 
 /// Node 1 of three, whose log of nine entries is committed up to 7 and trimmed up to 5.
-fn compacted() -> Node {
+fn compacted() -> RaftNode {
     let mut disk = Disk { applied: LogIndex(7), ..disk(&[2; 9], ballot(2, 9), 7) };
     disk.trim(log_id(5, 2, 9));
-    Node::with_disk(1, disk)
+    RaftNode::with_disk(1, disk)
 }
 
 #[test]
 fn a_node_leads_although_its_only_peer_needs_a_snapshot() {
-    let (mut ahead, mut behind) = (compacted(), Node::blank(2));
+    let (mut ahead, mut behind) = (compacted(), RaftNode::blank(2));
     for _ in 0..300 {
         for (to, message) in ahead.sent() {
             if to == 2 {
@@ -314,7 +314,7 @@ fn a_node_leads_although_its_only_peer_needs_a_snapshot() {
         for node in [&mut ahead, &mut behind] {
             node.tick(5);
             node.sync();
-            node.answer_log_reads();
+            node.serve_log_reads();
         }
     }
     assert_eq!((ahead.role(), behind.role()), (Role::Leader, Role::Follower));

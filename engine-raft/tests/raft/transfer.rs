@@ -13,7 +13,7 @@ fn timeout_now(term: u64, leader: u64) -> Message {
 }
 
 /// The receivers of the `TimeoutNow` messages sent.
-fn successors(node: &mut Node) -> Vec<u64> {
+fn successors(node: &mut RaftNode) -> Vec<u64> {
     let sent = node.sent().into_iter();
     sent.filter(|(_, message)| matches!(message, Message::TimeoutNow(_))).map(|(to, _)| to).collect()
 }
@@ -84,7 +84,7 @@ fn a_follower_forwards_a_transfer_request() {
 
 #[test]
 fn the_default_successor_is_the_most_advanced_active_voter() {
-    let mut node = Node::on(config(1), voters(&[1, 2, 3, 4, 5]), Disk::default());
+    let mut node = RaftNode::on(config(1), voters(&[1, 2, 3, 4, 5]), Disk::default());
     node.step(Input::Campaign);
     node.sync();
     [2, 3].into_iter().for_each(|peer| node.receive(peer, vote(1, 1, true)));
@@ -105,7 +105,7 @@ fn the_default_successor_is_the_most_advanced_active_voter() {
 
 #[test]
 fn a_transfer_without_an_active_successor_fails() {
-    let mut node = Node::on(config(1), voters(&[1]), Disk::default());
+    let mut node = RaftNode::on(config(1), voters(&[1]), Disk::default());
     node.step(Input::Tick);
     node.sync();
     node.transfer(1, None);
@@ -114,7 +114,7 @@ fn a_transfer_without_an_active_successor_fails() {
 
 #[test]
 fn a_learner_does_not_campaign_on_timeout_now() {
-    let mut node = Node::on(config(4), members(0, &[1, 2, 3], &[4]), Disk::default());
+    let mut node = RaftNode::on(config(4), members(0, &[1, 2, 3], &[4]), Disk::default());
     node.receive(1, timeout_now(1, 1));
     assert_eq!((node.role(), node.ballot().round), (Role::Learner, 1));
 }

@@ -242,8 +242,8 @@ impl FixedLeaderProtocol {
         }
         (self.ballot, self.last_contact, self.ack_pending) = (ballot, Some(self.now), true);
         for entry in &entries {
-            if let Some(present) = self.cache.get(entry.index) {
-                assert!(present == *entry, "two entries at {}", entry.index);
+            if let Some(current) = self.cache.get(entry.index) {
+                assert!(current == *entry, "two entries at {}", entry.index);
             }
             // An entry that does not follow yet will be sent again.
             if entry.index == self.last.next() {

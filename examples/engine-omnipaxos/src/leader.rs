@@ -35,7 +35,7 @@ struct Peer {
     accepted: LogIndex,
     /// The part of the acknowledgement that has been passed to the library.
     counted: LogIndex,
-    answered_at: MonoTime,
+    responded_at: MonoTime,
 }
 
 impl Leader {
@@ -43,8 +43,8 @@ impl Leader {
         self.peers.iter().map(|(node, peer)| (*node, peer.accepted)).collect()
     }
 
-    pub(crate) fn answered_at(&self, peer: NodeId) -> Option<MonoTime> {
-        self.peers.get(&peer).map(|peer| peer.answered_at)
+    pub(crate) fn responded_at(&self, peer: NodeId) -> Option<MonoTime> {
+        self.peers.get(&peer).map(|peer| peer.responded_at)
     }
 }
 
@@ -56,7 +56,7 @@ impl OmniPaxosProtocol {
         self.leader = Some(Leader {
             undecided_bytes: self.undecided_bytes(last),
             first: last.next(),
-            peers: peers.map(|node| (node, Peer { answered_at: self.now, ..Peer::default() })).collect(),
+            peers: peers.map(|node| (node, Peer { responded_at: self.now, ..Peer::default() })).collect(),
             reads: ReadQueue::default(),
             is_heartbeat_due: true,
         });
@@ -94,7 +94,7 @@ impl OmniPaxosProtocol {
     pub(crate) fn on_accepted(&mut self, from: NodeId, ballot: Ballot, through: LogIndex) {
         let leader = self.leader.as_mut().filter(|_| ballot == self.log.ballot());
         if let Some(peer) = leader.and_then(|leader| leader.peers.get_mut(&from)) {
-            (peer.accepted, peer.answered_at) = (peer.accepted.max(through), self.now);
+            (peer.accepted, peer.responded_at) = (peer.accepted.max(through), self.now);
             self.count_durable_copies();
         }
     }

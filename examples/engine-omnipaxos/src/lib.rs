@@ -164,8 +164,8 @@ impl Protocol for OmniPaxosProtocol {
     }
 
     fn is_active(&self, peer: NodeId) -> bool {
-        let answered_at = self.leader.as_ref().and_then(|leader| leader.answered_at(peer));
-        answered_at.is_some_and(|at| self.now.since(at) < self.config.timing.election_timeout)
+        let responded_at = self.leader.as_ref().and_then(|leader| leader.responded_at(peer));
+        responded_at.is_some_and(|at| self.now.since(at) < self.config.timing.election_timeout)
     }
 }
 

@@ -49,7 +49,7 @@ pub struct RaftRsProtocol {
     timeout_ticks: usize,
     is_disk_stalled: bool,
     // When each peer last responded to this leader.
-    answered_at: BTreeMap<NodeId, MonoTime>,
+    responded_at: BTreeMap<NodeId, MonoTime>,
     // Writes in flight, each with the number of the last `Ready` that it completes.
     readies: VecDeque<(WriteId, u64)>,
     has_unsent_entries: bool,
@@ -75,7 +75,7 @@ impl Protocol for RaftRsProtocol {
             tick_at: now + config.timing.heartbeat_interval,
             timeout_ticks: election::election_ticks(&config.timing),
             is_disk_stalled: false,
-            answered_at: BTreeMap::new(),
+            responded_at: BTreeMap::new(),
             readies: VecDeque::new(),
             has_unsent_entries: false,
             waiting_reads: Vec::new(),
@@ -167,7 +167,7 @@ impl Protocol for RaftRsProtocol {
     }
 
     fn is_active(&self, peer: NodeId) -> bool {
-        self.answered_at.get(&peer).is_some_and(|at| self.now.since(*at) < self.config.timing.election_timeout)
+        self.responded_at.get(&peer).is_some_and(|at| self.now.since(*at) < self.config.timing.election_timeout)
     }
 
     fn changeable_members(&self) -> Result<Arc<Membership>, Rejection> {

@@ -23,10 +23,10 @@ impl RaftRsProtocol {
     }
 
     pub(crate) fn begin_change(&mut self, id: RequestId, target: &Membership, log_time: LogTime) {
-        let (present, mut next) = (self.members(), target.clone());
-        if present.voters.symmetric_difference(&target.voters).count() > 1 {
-            next.outgoing.clone_from(&present.voters);
-            for (node, member) in present.members.iter().filter(|(node, _)| present.is_voter(**node)) {
+        let (current, mut next) = (self.members(), target.clone());
+        if current.voters.symmetric_difference(&target.voters).count() > 1 {
+            next.outgoing.clone_from(&current.voters);
+            for (node, member) in current.members.iter().filter(|(node, _)| current.is_voter(**node)) {
                 next.members.entry(*node).or_insert_with(|| member.clone());
             }
         }
@@ -70,7 +70,7 @@ impl RaftRsProtocol {
                 let applied = self.node.apply_conf_change(&change);
                 assert!(applied.is_ok(), "raft-rs rejects the members at {index}: {applied:?}");
             }
-            self.answered_at.retain(|node, _| has_same_store(&before, &after, *node));
+            self.responded_at.retain(|node, _| has_same_store(&before, &after, *node));
         }
     }
 

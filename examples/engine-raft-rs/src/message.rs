@@ -73,7 +73,7 @@ impl RaftRsProtocol {
         let Message { kind, term, index, mut log_term, entries, commit, commit_term, reject, reject_hint, context } =
             message;
         if matches!(kind, Kind::AppendResponse | Kind::HeartbeatResponse) && term == self.node.raft.term {
-            self.answered_at.insert(from, self.now);
+            self.responded_at.insert(from, self.now);
         }
         // A restored log begins after an entry of term zero, which is also the library's term for a missing entry.
         if kind == Kind::Append && index > self.node.raft.raft_log.last_index() {
@@ -97,9 +97,9 @@ impl RaftRsProtocol {
             ..eraftpb::Message::default()
         });
         let raft = &mut self.node.raft;
-        for answer in &mut raft.msgs[queued..] {
-            if answer.msg_type == MessageType::MsgAppendResponse && !answer.reject {
-                answer.log_term = raft.r.raft_log.term(answer.index).unwrap_or_default();
+        for response in &mut raft.msgs[queued..] {
+            if response.msg_type == MessageType::MsgAppendResponse && !response.reject {
+                response.log_term = raft.r.raft_log.term(response.index).unwrap_or_default();
             }
         }
     }

@@ -3,7 +3,7 @@
 use consensus_api::{Input, Role};
 use engine_core::Varied;
 use testkit::engine::Capabilities;
-use testkit::node::{Disk, Node, config, voters};
+use testkit::node::{Disk, ProtocolNode, config, voters};
 
 use super::{Linger, LingerEngine};
 
@@ -11,7 +11,7 @@ testkit::engine_conformance!(LingerEngine, Capabilities::ALL);
 
 #[test]
 fn commands_within_the_wait_share_one_write() {
-    let mut node = Node::<Varied<Linger>>::on(config(1), voters(&[1]), Disk::default());
+    let mut node = ProtocolNode::<Varied<Linger>>::on(config(1), voters(&[1]), Disk::default());
     node.step(Input::Campaign);
     node.sync();
     assert_eq!(node.role(), Role::Leader);

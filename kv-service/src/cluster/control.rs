@@ -25,7 +25,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::BASE_PORT_DEFAULT;
-use super::nodes::Node;
+use super::nodes::NodePlan;
 use crate::error::ServiceError;
 
 const MESSAGE_BYTES_MAX: u64 = 4096;
@@ -117,7 +117,7 @@ impl Server {
     /// Listens for commands for these nodes, and passes them to `requests`.
     pub(super) async fn start(
         base_port: u16,
-        nodes: Vec<Node>,
+        nodes: Vec<NodePlan>,
         requests: mpsc::Sender<Request>,
     ) -> Result<Server, ServiceError> {
         let path = socket_path(base_port);
@@ -163,7 +163,7 @@ async fn receive<T: DeserializeOwned>(stream: &mut UnixStream) -> io::Result<T> 
     Ok(serde_json::from_slice(&bytes)?)
 }
 
-async fn serve(listener: UnixListener, nodes: Vec<Node>, requests: mpsc::Sender<Request>) {
+async fn serve(listener: UnixListener, nodes: Vec<NodePlan>, requests: mpsc::Sender<Request>) {
     loop {
         let Ok((mut stream, _)) = listener.accept().await else {
             sleep(RETRY_INTERVAL).await;
@@ -179,7 +179,7 @@ async fn serve(listener: UnixListener, nodes: Vec<Node>, requests: mpsc::Sender<
     }
 }
 
-async fn execute(action: Action, nodes: &[Node], requests: &mpsc::Sender<Request>) -> Outcome {
+async fn execute(action: Action, nodes: &[NodePlan], requests: &mpsc::Sender<Request>) -> Outcome {
     let name = action.target().node;
     let id = match name {
         NodeName::Id(id) => id,
@@ -209,10 +209,10 @@ async fn status(address: String) -> Option<StatusReply> {
 }
 
 /// Returns the id of the node that leads with the highest ballot. Waits for an election if no node leads.
-async fn find_leader(nodes: &[Node]) -> Result<u16, String> {
+async fn find_leader(nodes: &[NodePlan]) -> Result<u16, String> {
     let deadline = Instant::now() + WAIT_MAX;
     while Instant::now() < deadline {
-        let addresses: Vec<String> = nodes.iter().map(Node::http).collect();
+        let addresses: Vec<String> = nodes.iter().map(NodePlan::http).collect();
         let asking: Vec<_> = addresses.into_iter().map(status).collect();
         let statuses = join_all(asking).await;
         if let Some(id) = newest_leader(&statuses) {

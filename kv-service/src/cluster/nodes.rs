@@ -22,7 +22,7 @@ const ETCD_OFFSET: u16 = HTTP_OFFSET + 60;
 
 /// The settings with which one node is started.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Node {
+pub(super) struct NodePlan {
     pub(super) id: u16,
     /// The QUIC port, for peers and the Rust client.
     pub(super) port: u16,
@@ -36,7 +36,7 @@ pub(super) struct Node {
 /// The nodes to start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Nodes {
-    pub(super) nodes: Vec<Node>,
+    pub(super) nodes: Vec<NodePlan>,
     /// Whether the directory has the data of a cluster.
     pub(super) has_data: bool,
     /// The era and the engine of that cluster, if it has ever switched.
@@ -47,16 +47,16 @@ pub(super) struct Nodes {
     pub(super) last_id: u16,
 }
 
-impl Node {
+impl NodePlan {
     pub(super) fn new(
         cluster: &ClusterArgs,
         id: u16,
         port: u16,
         data_dir: Option<PathBuf>,
         peers: Vec<(u16, String)>,
-    ) -> Node {
+    ) -> NodePlan {
         let etcd_port = etcd_port(cluster, port, |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok());
-        Node { id, port, etcd_port, data_dir, peers }
+        NodePlan { id, port, etcd_port, data_dir, peers }
     }
 
     pub(super) fn etcd(&self) -> Option<String> {
@@ -120,7 +120,7 @@ fn new(arguments: &ClusterArgs, directory: Option<&Path>) -> Nodes {
     let founders: Vec<(u16, u16)> = (1..=arguments.nodes).map(|id| (id, arguments.base_port + id)).collect();
     let nodes = founders.iter().map(|&(id, port)| {
         let data_dir = directory.map(|directory| data_dir(directory, id));
-        Node::new(arguments, id, port, data_dir, peers(arguments, id, &founders))
+        NodePlan::new(arguments, id, port, data_dir, peers(arguments, id, &founders))
     });
     Nodes { nodes: nodes.collect(), last_id: arguments.nodes, ..Nodes::default() }
 }
@@ -191,7 +191,7 @@ fn existing(arguments: &ClusterArgs, directory: &Path) -> Option<Nodes> {
             }
             (Some((small_id, port)), Some((path, _))) => {
                 let peers = if is_founder(*id) { peers(arguments, small_id, &founders_left) } else { Vec::new() };
-                nodes.nodes.push(Node::new(arguments, small_id, port, Some(path.clone()), peers));
+                nodes.nodes.push(NodePlan::new(arguments, small_id, port, Some(path.clone()), peers));
                 continue;
             }
         };

@@ -11,7 +11,7 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::mpsc;
 
-use super::nodes::Node;
+use super::nodes::NodePlan;
 use super::{ClusterArgs, node_flags};
 use crate::error::ServiceError;
 
@@ -32,7 +32,7 @@ pub(super) type OutputSender = mpsc::Sender<(u16, Output)>;
 
 /// One run of a node.
 pub(super) struct Process {
-    pub(super) node: Node,
+    pub(super) node: NodePlan,
     pub(super) pid: u32,
     child: Child,
     /// The node stops when this pipe is closed.
@@ -48,7 +48,7 @@ impl Process {
     pub(super) fn start(
         program: &Path,
         arguments: &ClusterArgs,
-        node: Node,
+        node: NodePlan,
         output: OutputSender,
     ) -> Result<Process, ServiceError> {
         let mut command = Command::new(program);

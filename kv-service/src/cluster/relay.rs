@@ -12,11 +12,11 @@ use std::net::{Ipv4Addr, SocketAddr};
 use udp_fault_proxy::{LinkName, Relay, RelayConfig, RouteConfig};
 
 use super::ClusterArgs;
-use super::nodes::{Node, relay_control, relay_port};
+use super::nodes::{NodePlan, relay_control, relay_port};
 use crate::error::ServiceError;
 
 /// Starts a relay between the founders if `--relay` is set. Nodes that joined later are dialed directly.
-pub(super) async fn start(arguments: &ClusterArgs, nodes: &[Node]) -> Result<Option<Relay>, ServiceError> {
+pub(super) async fn start(arguments: &ClusterArgs, nodes: &[NodePlan]) -> Result<Option<Relay>, ServiceError> {
     if !arguments.relay {
         return Ok(None);
     }

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use kv_cli::commands::connection::DEFAULT_ENDPOINTS;
 
-use super::nodes::{Node, Nodes, data_dir};
+use super::nodes::{NodePlan, Nodes, data_dir};
 use super::{BASE_PORT_DEFAULT, ClusterArgs, relay};
 
 /// Returns the welcome text. `pids` has the process ids, in the order of the nodes.
@@ -28,7 +28,7 @@ pub(super) fn text(arguments: &ClusterArgs, nodes: &Nodes, pids: &[u32]) -> Stri
     for missing in &nodes.missing {
         let _ = writeln!(text, "  not started: {missing}");
     }
-    let endpoints: Vec<String> = nodes.nodes.iter().map(Node::http).collect();
+    let endpoints: Vec<String> = nodes.nodes.iter().map(NodePlan::http).collect();
     let (first, endpoints) = (&endpoints[0], endpoints.join(","));
     let export = match endpoints.starts_with(DEFAULT_ENDPOINTS) || DEFAULT_ENDPOINTS.starts_with(&endpoints) {
         true => String::new(),
@@ -45,7 +45,7 @@ The command line and curl use the HTTP ports, the Rust client uses the QUIC port
   curl http://{first}/v1/kv/greeting
 "
     );
-    if let Some(address) = nodes.nodes.iter().find_map(Node::etcd) {
+    if let Some(address) = nodes.nodes.iter().find_map(NodePlan::etcd) {
         text += &format!("\nClients of etcd use the etcd ports:\n\n  etcdctl --endpoints={address} get greeting\n");
     }
     if let Some(node) = nodes.nodes.last() {
@@ -59,7 +59,7 @@ The command line and curl use the HTTP ports, the Rust client uses the QUIC port
 }
 
 /// Returns the commands that pause, resume, kill and restart a node.
-fn faults(base_port: u16, node: &Node) -> String {
+fn faults(base_port: u16, node: &NodePlan) -> String {
     let (verbs, note) = match node.data_dir {
         Some(_) => (vec!["pause", "resume", "kill", "restart"], ""),
         None => (vec!["pause", "resume", "kill"], "; a killed node loses its data and cannot return"),
@@ -74,7 +74,7 @@ fn control_command(base_port: u16, verb: &str, id: u16) -> String {
 }
 
 /// Returns a line that tells the user how to restart a node that has exited.
-pub(super) fn restart(base_port: u16, node: &Node) -> String {
+pub(super) fn restart(base_port: u16, node: &NodePlan) -> String {
     match node.data_dir {
         Some(_) => format!("to start node {} again: {}\n", node.id, control_command(base_port, "restart", node.id)),
         None => cannot_return(node.id) + "\n",
@@ -89,7 +89,7 @@ pub(super) fn cannot_return(id: u16) -> String {
     )
 }
 
-fn command(arguments: &ClusterArgs, node: &Node) -> String {
+fn command(arguments: &ClusterArgs, node: &NodePlan) -> String {
     let flags = node.arguments(arguments);
     flags.iter().fold(program(), |line, flag| line + " " + &quoted(flag))
 }
@@ -99,7 +99,7 @@ fn join(arguments: &ClusterArgs, nodes: &Nodes, contact: &str) -> String {
     let id = nodes.last_id + 1;
     let port = nodes.base_port(arguments) + id;
     let data_dir = arguments.directory().map(|directory| data_dir(&directory, id));
-    let node = Node::new(arguments, id, port, data_dir, Vec::new());
+    let node = NodePlan::new(arguments, id, port, data_dir, Vec::new());
     format!("{} --join={contact}", command(arguments, &node))
 }
 

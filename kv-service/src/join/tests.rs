@@ -11,7 +11,7 @@ fn founder(id: u64, store: u128) -> FounderReply {
 }
 
 /// Returns the reply of a cluster with these founders.
-fn answer(founders: &[FounderReply], restored_from: Option<u128>) -> MemberAddedReply {
+fn respond(founders: &[FounderReply], restored_from: Option<u128>) -> MemberAddedReply {
     let members = founders.iter().map(|founder| {
         let store = StoreId(u128::from_str_radix(&founder.store, 16).unwrap());
         (NodeId(founder.id), Member { address: founder.address.clone(), store, priority: 0 })
@@ -44,9 +44,9 @@ fn api(code: ErrorCode) -> HttpError {
 fn the_founders_in_a_reply_match_the_cluster_id() {
     let founders = [founder(2, 22), founder(1, 11)];
     for restored_from in [None, Some(5)] {
-        let answer = answer(&founders, restored_from);
-        let initial = paxos_cluster(&answer).unwrap();
-        assert_eq!(initial.cluster_id().to_string(), answer.members.cluster_id);
+        let response = respond(&founders, restored_from);
+        let initial = paxos_cluster(&response).unwrap();
+        assert_eq!(initial.cluster_id().to_string(), response.members.cluster_id);
         assert_eq!(initial.founders.iter().map(|(node, _)| node.0).collect::<Vec<_>>(), [1, 2]);
         assert_eq!(initial.restored_from, restored_from.map(SnapshotId));
     }
@@ -54,21 +54,21 @@ fn the_founders_in_a_reply_match_the_cluster_id() {
 
 #[test]
 fn founders_that_do_not_match_the_cluster_id_are_rejected() {
-    let good = answer(&[founder(1, 11), founder(2, 22)], Some(5));
+    let good = respond(&[founder(1, 11), founder(2, 22)], Some(5));
     let change = |change: fn(&mut MemberAddedReply)| {
-        let mut answer = good.clone();
-        change(&mut answer);
-        paxos_cluster(&answer).unwrap_err()
+        let mut response = good.clone();
+        change(&mut response);
+        paxos_cluster(&response).unwrap_err()
     };
-    assert!(change(|answer| answer.founders[1].store = StoreId(23).to_string()).contains("founders"));
-    assert!(change(|answer| answer.founders[1].address = "127.0.0.1:9".into()).contains("founders"));
-    assert!(change(|answer| drop(answer.founders.pop())).contains("founders"));
-    assert!(change(|answer| answer.write_quorum = Some(1)).contains("founders"));
-    assert!(change(|answer| answer.engine_options = vec!["reconfiguration-window=8".into()]).contains("founders"));
-    assert!(change(|answer| answer.engine_options = vec!["later=1".into()]).contains("run the same build"));
-    assert!(change(|answer| answer.restored_from = None).contains("founders"));
-    assert!(change(|answer| answer.members.cluster_id = "none".into()).contains("'none' is not an id"));
-    assert!(paxos_cluster(&answer(&[], None)).is_err(), "a cluster has founders");
+    assert!(change(|response| response.founders[1].store = StoreId(23).to_string()).contains("founders"));
+    assert!(change(|response| response.founders[1].address = "127.0.0.1:9".into()).contains("founders"));
+    assert!(change(|response| drop(response.founders.pop())).contains("founders"));
+    assert!(change(|response| response.write_quorum = Some(1)).contains("founders"));
+    assert!(change(|response| response.engine_options = vec!["reconfiguration-window=8".into()]).contains("founders"));
+    assert!(change(|response| response.engine_options = vec!["later=1".into()]).contains("run the same build"));
+    assert!(change(|response| response.restored_from = None).contains("founders"));
+    assert!(change(|response| response.members.cluster_id = "none".into()).contains("'none' is not an id"));
+    assert!(paxos_cluster(&respond(&[], None)).is_err(), "a cluster has founders");
 }
 
 #[test]
@@ -123,12 +123,12 @@ fn the_error_for_a_restored_data_directory_names_both_remedies() {
 }
 
 /// Starts a fake member that sends these responses, one for each request. Returns its address.
-async fn member(answers: Vec<(u16, String)>) -> String {
+async fn member(responses: Vec<(u16, String)>) -> String {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     tokio::spawn(async move {
-        for (status, body) in answers {
+        for (status, body) in responses {
             let (mut stream, _) = listener.accept().await.unwrap();
             let _ = stream.read(&mut [0; 4096]).await.unwrap();
             let head = format!("HTTP/1.1 {status} Any\r\nConnection: close\r\nContent-Length: {}\r\n\r\n", body.len());
@@ -150,7 +150,7 @@ fn ask_at(endpoints: &[&str]) -> Join {
 
 #[tokio::test]
 async fn a_join_is_retried_until_a_member_accepts_it() {
-    let accepted = answer(&[founder(1, 11)], None);
+    let accepted = respond(&[founder(1, 11)], None);
     let pending = error(ErrorCode::ChangePending, "another change is under way");
     let member = member(vec![pending, (200, serde_json::to_string(&accepted).unwrap())]).await;
     let unused = unused_address().await;

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use crate::backup::restore;
 use crate::cli::{Ended, PROGRAM, run, run_with_input};
 use crate::harness::{Cluster, QUICK_ELECTIONS, TIMEOUT, wait_for};
-use crate::raw_http::{Answer, ask};
+use crate::raw_http::{Response, ask};
 
 /// A hash of a password takes seconds on a busy machine.
 const PATIENT: &str = "--timeout-ms=60000";
@@ -41,7 +41,7 @@ impl Cluster {
         root
     }
 
-    fn get_as(&self, id: u64, token: &str, path: &str) -> Answer {
+    fn get_as(&self, id: u64, token: &str, path: &str) -> Response {
         ask(&self.http(id), "GET", path, &[("Authorization", &format!("Bearer {token}"))], "")
     }
 

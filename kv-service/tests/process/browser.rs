@@ -76,9 +76,9 @@ impl Browser {
 async fn post(url: &str, body: Value) -> Value {
     let request = Request::post(url).body(Full::new(Bytes::from(body.to_string()))).unwrap();
     let client = Client::builder(TokioExecutor::new()).build_http();
-    let (head, answer) =
+    let (head, response) =
         tokio::time::timeout(2 * TIMEOUT, client.request(request)).await.unwrap().unwrap().into_parts();
-    let mut answer: Value = serde_json::from_slice(&answer.collect().await.unwrap().to_bytes()).unwrap();
-    assert!(head.status.is_success(), "{body}: {answer}");
-    answer["value"].take()
+    let mut response: Value = serde_json::from_slice(&response.collect().await.unwrap().to_bytes()).unwrap();
+    assert!(head.status.is_success(), "{body}: {response}");
+    response["value"].take()
 }

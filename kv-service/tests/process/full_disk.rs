@@ -68,7 +68,7 @@ fn other_file(disk: &Path) -> File {
     file
 }
 
-async fn nodes_start_on_full_disks_and_deletes_make_room(engine: &'static str) {
+async fn nodes_start_on_full_disks_and_deletes_free_space(engine: &'static str) {
     let Some(mounts) = std::env::var_os(MOUNTS).map(PathBuf::from) else {
         return run_on_small_disks(&format!(
             "full_disk::needs_mounts::{engine}::nodes_start_on_full_disks_and_deletes_make_room"
@@ -125,4 +125,4 @@ async fn nodes_start_on_full_disks_and_deletes_make_room(engine: &'static str) {
     cluster.assert_same_tables().await;
 }
 
-with_prerequisites!(needs_mounts, except_quepaxa: [nodes_start_on_full_disks_and_deletes_make_room]);
+with_prerequisites!(needs_mounts, except_quepaxa: [nodes_start_on_full_disks_and_deletes_free_space]);

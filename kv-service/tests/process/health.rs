@@ -7,10 +7,10 @@ use crate::raw_http::ask;
 
 /// Whether the node is ready, and otherwise the reason.
 fn readiness(cluster: &Cluster, id: u64) -> Result<(), String> {
-    let answer = ask(&cluster.http(id), "GET", "/health/ready", &[], "");
-    match answer.status {
+    let response = ask(&cluster.http(id), "GET", "/health/ready", &[], "");
+    match response.status {
         200 => Ok(()),
-        503 => Err(answer.json()["message"].as_str().expect("a reason").to_owned()),
+        503 => Err(response.json()["message"].as_str().expect("a reason").to_owned()),
         other => panic!("status {other}"),
     }
 }

@@ -5,25 +5,25 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use crate::harness::{Cluster, QUICK_ELECTIONS, wait_for};
-use crate::raw_http::{Answer, ask, send};
+use crate::raw_http::{Response, ask, send};
 
 const SESSION: &str = "000102030405060708090a0b0c0d0e0f";
 
 /// Sends a write with this request number in the session.
-fn write(node: &str, session: &str, number: u64, method: &str, path: &str, body: &str) -> Answer {
+fn write(node: &str, session: &str, number: u64, method: &str, path: &str, body: &str) -> Response {
     ask(node, method, path, &[("Quorate-Session", session), ("Quorate-Request", &number.to_string())], body)
 }
 
 /// Opens a session, and returns its id.
 fn open_session(node: &str, ttl_ms: u64) -> String {
-    let answer = ask(node, "POST", "/v1/sessions", &[], &json!({"ttl_ms": ttl_ms}).to_string());
-    assert_eq!(answer.status, 201);
-    answer.json()["session"].as_str().unwrap().to_owned()
+    let response = ask(node, "POST", "/v1/sessions", &[], &json!({"ttl_ms": ttl_ms}).to_string());
+    assert_eq!(response.status, 201);
+    response.json()["session"].as_str().unwrap().to_owned()
 }
 
 /// Repeats a request until its outcome is known.
-async fn retry(mut request: impl FnMut() -> Answer) -> Answer {
-    wait_for("a known outcome", async || Some(request()).filter(|answer| !matches!(answer.status, 503 | 504))).await
+async fn retry(mut request: impl FnMut() -> Response) -> Response {
+    wait_for("a known outcome", async || Some(request()).filter(|response| !matches!(response.status, 503 | 504))).await
 }
 
 async fn counters_sessions_and_redirects_work_at_every_node(engine: &'static str) {
@@ -36,9 +36,9 @@ async fn counters_sessions_and_redirects_work_at_every_node(engine: &'static str
 
 /// The node's counters, without the times. Their names include the labels.
 fn counters(cluster: &Cluster, id: u64) -> BTreeMap<String, u64> {
-    let answer = ask(&cluster.http(id), "GET", "/metrics", &[], "");
-    assert_eq!(answer.status, 200);
-    let text = answer.body();
+    let response = ask(&cluster.http(id), "GET", "/metrics", &[], "");
+    assert_eq!(response.status, 200);
+    let text = response.body();
     let samples = text.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.rsplit_once(' '));
     let samples = samples.filter(|(name, _)| !name.contains("_seconds"));
     samples.map(|(name, value)| (name.into(), value.parse().unwrap())).collect()
@@ -85,9 +85,9 @@ async fn followers_name_the_leader(cluster: &Cluster) {
     let leader = cluster.leader().await;
     for id in cluster.others(leader) {
         let path = "/v1/kv/a%2Fb?redirect=1";
-        let answer = retry(|| ask(&cluster.http(id), "PUT", path, &[], "v")).await;
-        let location = answer.header("location").to_owned();
-        assert_eq!(answer.into_error(307, "not_leader")["leader"], leader);
+        let response = retry(|| ask(&cluster.http(id), "PUT", path, &[], "v")).await;
+        let location = response.header("location").to_owned();
+        assert_eq!(response.into_error(307, "not_leader")["leader"], leader);
         assert_eq!(location, format!("http://{}{path}", cluster.http(leader)));
         assert_eq!(ask(&cluster.http(leader), "PUT", path, &[], "v").status, 200);
     }
@@ -112,13 +112,13 @@ async fn a_repeated_write_is_applied_once(cluster: &mut Cluster) {
 }
 
 /// The events of a watch.
-struct Events(Answer);
+struct Events(Response);
 
 impl Events {
     fn open(node: &str, query: &str, last_id: &str) -> Events {
-        let answer = ask(node, "GET", &format!("/v1/watch{query}"), &[("Last-Event-ID", last_id)], "");
-        assert_eq!(answer.status, 200);
-        Events(answer)
+        let response = ask(node, "GET", &format!("/v1/watch{query}"), &[("Last-Event-ID", last_id)], "");
+        assert_eq!(response.status, 200);
+        Events(response)
     }
 
     /// The next change: its id, revision and value in base64. `None` at the end of the watch.
@@ -184,16 +184,16 @@ async fn without_a_quorum_only_stale_reads_succeed(cluster: &mut Cluster) {
     let is_known = |code: &Value| code == "no_leader" || code == "no_quorum";
     // Until the node notices that the leader is gone, the outcome is unknown.
     wait_for("a rejection", async || {
-        let answer = ask(&node, "PUT", "/v1/kv/k", &[], "w");
-        let (status, code) = (answer.status, answer.json()["error"].clone());
+        let response = ask(&node, "PUT", "/v1/kv/k", &[], "w");
+        let (status, code) = (response.status, response.json()["error"].clone());
         assert!(status == 503 && is_known(&code) || (status, &code) == (504, &json!("unknown_outcome")), "{code}");
         (status == 503).then_some(())
     })
     .await;
     for path in ["/v1/kv/k", "/v1/kv", "/v1/watch", "/v1/kv/k?consistency=lease"] {
-        let answer = ask(&node, "GET", path, &[], "");
-        assert_eq!(answer.status, 503, "{path}");
-        assert!(is_known(&answer.json()["error"]), "{path}");
+        let response = ask(&node, "GET", path, &[], "");
+        assert_eq!(response.status, 503, "{path}");
+        assert!(is_known(&response.json()["error"]), "{path}");
     }
     ask(&node, "PUT", "/v1/kv/k?redirect=1", &[], "w").into_error(503, "no_leader");
     assert_eq!(ask(&node, "GET", "/v1/kv/k?consistency=stale", &[], "").body(), value);
@@ -269,9 +269,9 @@ fn each_wrong_request_gets_its_error_code(node: &str) {
         (503, "transfer_failed", "POST", "/v1/leader/transfer", &[], ""),
     ];
     for (status, code, method, path, headers, body) in requests {
-        let answer = ask(node, method, path, headers, body);
-        assert!(!answer.header("x-request-id").is_empty());
-        let (found, body) = (answer.status, answer.json());
+        let response = ask(node, method, path, headers, body);
+        assert!(!response.header("x-request-id").is_empty());
+        let (found, body) = (response.status, response.json());
         assert_eq!((found, &body["error"]), (*status, &json!(code)), "{method} {path} {headers:?}: {body}");
     }
 }
@@ -288,8 +288,8 @@ fn malformed_oversized_and_slow_requests_get_a_response(node: &str) {
     assert!(matches!(send(node, far.as_bytes()).status, 414 | 431));
     let rebound = b"PUT /v1/kv/k HTTP/1.0\r\nHost: evil.example:8001\r\nContent-Length: 1\r\n\r\nv";
     send(node, rebound).into_error(403, "forbidden");
-    let answer = send(node, b"PUT /v1/kv/k HTTP/1.0\r\nQuorate-Timeout-Ms: 300\r\nContent-Length: 10\r\n\r\nslow");
-    let error = answer.into_error(400, "bad_input");
+    let response = send(node, b"PUT /v1/kv/k HTTP/1.0\r\nQuorate-Timeout-Ms: 300\r\nContent-Length: 10\r\n\r\nslow");
+    let error = response.into_error(400, "bad_input");
     assert!(error["message"].as_str().unwrap().contains("in time"), "{error}");
 }
 

@@ -162,8 +162,8 @@ async fn a_removed_member_says_so_once_and_can_be_added_again(cluster: &Cluster,
     cluster.http_client(&[leader]).remove_member_until_ok(gone).await;
     cluster.logged(gone, "this node is not a member").await;
     let node = cluster.http(gone);
-    let answer = ask(&node, "GET", "/health/ready", &[], "");
-    let (status, ready) = (answer.status, answer.json());
+    let response = ask(&node, "GET", "/health/ready", &[], "");
+    let (status, ready) = (response.status, response.json());
     assert!(status == 503 && ready["member"] == false, "{ready}");
     assert!(ready["message"].as_str().unwrap().contains("add it with"), "{ready}");
     assert_eq!(ask(&node, "GET", "/v1/kv/k?consistency=stale", &[], "").body(), "v");

@@ -30,9 +30,9 @@ fn read(name: &str) -> String {
 }
 
 fn scrape(cluster: &Cluster, id: u64, format: &str) -> String {
-    let answer = ask(&cluster.http(id), "GET", "/metrics", &[("Accept", format)], "");
-    assert!(answer.header("content-type").starts_with(format));
-    answer.body()
+    let response = ask(&cluster.http(id), "GET", "/metrics", &[("Accept", format)], "");
+    assert!(response.header("content-type").starts_with(format));
+    response.body()
 }
 
 fn scrape_to_file(cluster: &Cluster, format: &str) -> File {
@@ -142,9 +142,9 @@ async fn prometheus_accepts_the_metrics_and_has_data_for_every_query_of_the_dash
         let query = target["expr"].as_str().unwrap().replace("$job", "quorate").replace("$__rate_interval", "1m");
         let url = format!("/api/v1/query?query={}", utf8_percent_encode(&query, NON_ALPHANUMERIC));
         let series = poll_every(40 * POLL, &query, async || {
-            let answer = ask(&address, "GET", &url, &[], "").json();
-            assert_eq!(answer["status"], "success", "{query}: {answer}");
-            answer["data"]["result"].get(0).cloned()
+            let response = ask(&address, "GET", &url, &[], "").json();
+            assert_eq!(response["status"], "success", "{query}: {response}");
+            response["data"]["result"].get(0).cloned()
         })
         .await;
         let legend = target["legendFormat"].as_str().unwrap();

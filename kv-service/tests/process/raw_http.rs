@@ -9,13 +9,13 @@ use serde_json::Value;
 use crate::harness::TIMEOUT;
 
 /// The head of a response, and the connection to read its body from.
-pub struct Answer {
+pub struct Response {
     pub status: u16,
     headers: Vec<(String, String)>,
     stream: BufReader<TcpStream>,
 }
 
-impl Answer {
+impl Response {
     /// Panics if the header is missing.
     pub fn header(&self, name: &str) -> &str {
         let found = self.headers.iter().find(|(other, _)| other.eq_ignore_ascii_case(name));
@@ -62,7 +62,7 @@ impl Answer {
 }
 
 /// Sends a request to a node, `host:port`.
-pub fn ask(node: &str, method: &str, path: &str, headers: &[(&str, &str)], body: &str) -> Answer {
+pub fn ask(node: &str, method: &str, path: &str, headers: &[(&str, &str)], body: &str) -> Response {
     // In HTTP 1.0 a body ends with its connection, without chunks.
     let mut head = format!("{method} {path} HTTP/1.0\r\nHost: {node}\r\nContent-Length: {}\r\n", body.len());
     for (name, value) in headers {
@@ -72,7 +72,7 @@ pub fn ask(node: &str, method: &str, path: &str, headers: &[(&str, &str)], body:
 }
 
 /// Sends these bytes, and reads the head of the response.
-pub fn send(node: &str, bytes: &[u8]) -> Answer {
+pub fn send(node: &str, bytes: &[u8]) -> Response {
     let mut stream = TcpStream::connect(node).unwrap();
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     // This may fail: a node may respond and close the connection before it has read everything.
@@ -92,5 +92,5 @@ pub fn send(node: &str, bytes: &[u8]) -> Answer {
         let Some((name, value)) = header.split_once(": ") else { break };
         headers.push((name.to_owned(), value.to_owned()));
     }
-    Answer { status, headers, stream }
+    Response { status, headers, stream }
 }

@@ -37,7 +37,7 @@ async fn a_full_disk_fails_a_snapshot(test: &mut SnapshotTest) {
     assert!(logged.contains("No space left on device"), "{logged}");
     let index = test.cluster.wait_until_up(id).await.snapshot_index;
     assert_eq!(file_names(&test.snapshot_dir(id)), before, "only the old snapshots are there");
-    test.cluster.disks[&id].make_room().unwrap();
+    test.cluster.disks[&id].free_capacity().unwrap();
     assert!(client.snapshot().await.unwrap() > index);
 }
 
@@ -59,7 +59,7 @@ async fn a_follower_with_a_full_disk_rejects_a_snapshot(test: &mut SnapshotTest)
     assert!(status.applied_index <= old["commit_index"].as_u64().unwrap() + 1, "the state has changed: {status:?}");
     assert!(!test.cluster.lines_since(mark).iter().any(|line| line.contains("snapshot installed")));
     assert!(!test.cluster.has_exited(follower));
-    test.cluster.disks[&follower].make_room().unwrap();
+    test.cluster.disks[&follower].free_capacity().unwrap();
     test.follower_catches_up().await;
 }
 

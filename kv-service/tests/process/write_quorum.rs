@@ -66,8 +66,8 @@ async fn a_campaign_that_cannot_succeed_is_rejected_and_the_leader_stays(engine:
     cluster.signal(3, "TERM");
     cluster.wait_for_exit(3).await;
     let before = cluster.wait_for_status(2, "node 3 is disconnected", |status| status.members[2].http.is_none()).await;
-    let answer = ask(&cluster.http(2), "POST", "/v1/leader/campaign", &[], "").json().to_string();
-    assert!(answer.contains("no_quorum") && answer.contains("3 are needed; start node 3"), "{answer}");
+    let response = ask(&cluster.http(2), "POST", "/v1/leader/campaign", &[], "").json().to_string();
+    assert!(response.contains("no_quorum") && response.contains("3 are needed; start node 3"), "{response}");
     cluster.http_client(&[2]).put("k", "v").await.unwrap();
     assert_eq!(cluster.wait_until_up(2).await.ballot, before.ballot);
 }

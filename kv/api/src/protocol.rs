@@ -450,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn the_answer_to_an_added_member_is_one_flat_object() {
+    fn the_response_to_an_added_member_is_one_flat_object() {
         let member = json!({
             "id": 1, "address": "127.0.0.1:7001", "store": "0b", "voter": true, "outgoing": false,
             "priority": 0, "matched_index": 120, "behind": null,

@@ -88,7 +88,7 @@ impl HttpError {
 
     /// Parses an error response. A body that is not an [`ErrorReply`], for example from a proxy, is quoted in the
     /// message.
-    pub(crate) fn from_answer(status: u16, body: &[u8]) -> HttpError {
+    pub(crate) fn from_response(status: u16, body: &[u8]) -> HttpError {
         const QUOTED_BYTES_MAX: usize = 200;
         match serde_json::from_slice::<ErrorReply>(body) {
             Ok(ErrorReply { error: ErrorCode::Compacted, first_revision: Some(first_revision), .. }) => {

@@ -13,29 +13,29 @@ use std::collections::BTreeSet;
 #[derive(Debug)]
 pub(crate) struct SessionNumbers {
     pub(crate) next: u64,
-    pub(crate) unanswered: BTreeSet<u64>,
+    pub(crate) outstanding: BTreeSet<u64>,
 }
 
 impl SessionNumbers {
     pub(crate) fn from(next: u64) -> SessionNumbers {
-        SessionNumbers { next, unanswered: BTreeSet::new() }
+        SessionNumbers { next, outstanding: BTreeSet::new() }
     }
 
     pub(crate) fn allocate(&mut self) -> u64 {
         let number = self.next;
         self.next += 1;
-        self.unanswered.insert(number);
+        self.outstanding.insert(number);
         number
     }
 
     /// Records that the reply to `number` is no longer needed.
-    pub(crate) fn answered(&mut self, number: u64) {
-        self.unanswered.remove(&number);
+    pub(crate) fn responded(&mut self, number: u64) {
+        self.outstanding.remove(&number);
     }
 
     /// Returns the lowest number whose reply may still be needed.
     pub(crate) fn acked_below(&self) -> u64 {
-        self.unanswered.first().copied().unwrap_or(self.next)
+        self.outstanding.first().copied().unwrap_or(self.next)
     }
 }
 
@@ -44,11 +44,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn acked_below_is_the_lowest_unanswered_number() {
+    fn acked_below_is_the_lowest_outstanding_number() {
         let mut numbers = SessionNumbers::from(900);
         assert_eq!([numbers.allocate(), numbers.allocate(), numbers.allocate()], [900, 901, 902]);
-        for (answered, acked_below) in [(901, 900), (900, 902), (902, 903)] {
-            numbers.answered(answered);
+        for (responded, acked_below) in [(901, 900), (900, 902), (902, 903)] {
+            numbers.responded(responded);
             assert_eq!(numbers.acked_below(), acked_below);
         }
     }

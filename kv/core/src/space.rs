@@ -121,7 +121,7 @@ impl Space {
 
 /// Returns the bytes that a purge may write. The margin stays free for the log, and for the compaction that frees the
 /// old blocks: that must rewrite at least one whole file of values.
-fn purge_room_bytes(disk: DiskSpace) -> u64 {
+fn purge_space_bytes(disk: DiskSpace) -> u64 {
     disk.available_bytes.saturating_sub(disk.margin_bytes)
 }
 
@@ -166,7 +166,7 @@ impl SpaceMonitor {
     /// Records a measurement. A purge needs free space too, so that space counts as required.
     fn record(&self, disk: DiskSpace) {
         let kv = &self.backend.kv;
-        kv.limit_purge(purge_room_bytes(disk));
+        kv.limit_purge(purge_space_bytes(disk));
         let required_bytes = disk.required_bytes + kv.purge_bytes().min(PURGE_BYTES_MAX);
         self.latest.send_modify(|space| space.record(DiskSpace { required_bytes, ..disk }));
     }
@@ -266,7 +266,7 @@ mod tests {
 
     #[test]
     fn a_purge_leaves_the_whole_margin_free() {
-        assert_eq!([90, 106].map(|available_mb| purge_room_bytes(disk(400, available_mb))), [0, 10 << 20]);
+        assert_eq!([90, 106].map(|available_mb| purge_space_bytes(disk(400, available_mb))), [0, 10 << 20]);
     }
 
     #[test]

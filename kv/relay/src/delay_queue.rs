@@ -24,13 +24,13 @@ impl<P> Default for DelayQueue<P> {
 }
 
 impl<P> DelayQueue<P> {
-    pub(crate) fn has_room(&self, len: usize) -> bool {
+    pub(crate) fn has_capacity(&self, len: usize) -> bool {
         self.packets.len() < PACKETS_MAX && self.bytes + len <= BYTES_MAX
     }
 
     /// Adds a packet of `len` bytes that is due at `at`. The queue must have capacity for it.
     pub(crate) fn push(&mut self, at: Duration, len: usize, packet: P) {
-        assert!(self.has_room(len), "the queue is full");
+        assert!(self.has_capacity(len), "the queue is full");
         self.bytes += len;
         self.packets.insert((at, self.pushed), (len, packet));
         self.pushed += 1;
@@ -80,11 +80,11 @@ mod tests {
     fn bytes_and_packets_are_limited() {
         let mut queue = DelayQueue::default();
         queue.push(MS, BYTES_MAX - 10, ());
-        assert!(queue.has_room(10) && !queue.has_room(11));
+        assert!(queue.has_capacity(10) && !queue.has_capacity(11));
         let mut queue = DelayQueue::default();
         for _ in 0..PACKETS_MAX {
             queue.push(MS, 0, ());
         }
-        assert!(!queue.has_room(0));
+        assert!(!queue.has_capacity(0));
     }
 }

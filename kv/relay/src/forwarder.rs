@@ -93,7 +93,7 @@ impl Forwarder {
         for at in [Some(at), copy_at].into_iter().flatten() {
             if at <= now {
                 due_now += usize::from(link.deliver());
-            } else if queue.has_room(packet.len()) {
+            } else if queue.has_capacity(packet.len()) {
                 queue.push(at, packet.len(), (packet.into(), destination.clone()));
             } else {
                 link.drop(DropCause::QueueFull);

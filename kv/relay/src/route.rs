@@ -99,7 +99,7 @@ impl Route {
         socket.connect(self.target).await?;
         let socket = Arc::new(socket);
         let client = Destination { socket: self.port.clone(), to: Some(from) };
-        let reader = self.readers.spawn(read_answers(socket.clone(), client, self.to_client.clone()));
+        let reader = self.readers.spawn(read_responses(socket.clone(), client, self.to_client.clone()));
         let destination = Destination { socket, to: None };
         self.clients.insert(from, Client { destination: destination.clone(), last_active: Instant::now(), reader });
         tracing::debug!(%from, target = %self.target, "new client");
@@ -117,7 +117,7 @@ impl Route {
 }
 
 /// Forwards the target's responses to the client.
-async fn read_answers(socket: Arc<UdpSocket>, client: Destination, to_client: Arc<Forwarder>) {
+async fn read_responses(socket: Arc<UdpSocket>, client: Destination, to_client: Arc<Forwarder>) {
     let mut packet = vec![0; PACKET_BYTES_MAX];
     loop {
         // An error only reports that an earlier packet was undeliverable: the target may not be listening yet.

@@ -64,7 +64,7 @@ async fn receive(socket: &UdpSocket) -> (String, SocketAddr) {
 }
 
 #[tokio::test]
-async fn answers_come_from_the_dialed_port_over_the_opposite_link() {
+async fn responses_come_from_the_dialed_port_over_the_opposite_link() {
     let pair = Pair::start().await;
     pair.nodes[0].send_to(b"ping", pair.port(1)).await.unwrap();
     let (ping, relayed) = receive(&pair.nodes[1]).await;
@@ -94,7 +94,7 @@ async fn both_routes_between_two_nodes_share_the_links() {
 }
 
 #[tokio::test]
-async fn a_blocked_route_lets_answers_on_the_opposite_route_pass() {
+async fn a_blocked_route_lets_responses_on_the_opposite_route_pass() {
     let pair = Pair::start().await;
     pair.relay.block_routes(LinkPattern::into(1));
     pair.nodes[1].send_to(b"dialed", pair.port(2)).await.unwrap();
@@ -106,7 +106,7 @@ async fn a_blocked_route_lets_answers_on_the_opposite_route_pass() {
 }
 
 #[tokio::test]
-async fn every_client_receives_its_own_answers() {
+async fn every_client_receives_its_own_responses() {
     let pair = Pair::start().await;
     let target = Arc::new(pair.nodes);
     // More than a route keeps: the oldest clients are removed, and added again later.
@@ -221,7 +221,7 @@ async fn an_invalid_request_changes_nothing() {
 }
 
 #[tokio::test]
-async fn malformed_requests_are_answered_with_an_error() {
+async fn malformed_requests_get_an_error() {
     let pair = Pair::start().await;
     let long = "x".repeat(20_000);
     for (garbage, said) in [
@@ -233,9 +233,9 @@ async fn malformed_requests_are_answered_with_an_error() {
     ] {
         let mut stream = BufReader::new(TcpStream::connect(pair.relay.control()).await.unwrap());
         stream.write_all(format!("{garbage}\n").as_bytes()).await.unwrap();
-        let mut answer = String::new();
-        timeout(TIMEOUT, stream.read_line(&mut answer)).await.unwrap().unwrap();
-        assert!(answer.starts_with(r#"{"error":"#) && answer.contains(said), "{garbage}: {answer}");
+        let mut response = String::new();
+        timeout(TIMEOUT, stream.read_line(&mut response)).await.unwrap().unwrap();
+        assert!(response.starts_with(r#"{"error":"#) && response.contains(said), "{garbage}: {response}");
     }
     assert_eq!(pair.relay.links().show(&[LinkPattern::ALL]).unwrap().len(), 2, "the relay still works");
 }

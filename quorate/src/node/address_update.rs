@@ -5,7 +5,6 @@
 //! that the node does not undo an operator's change. Another member must first reach the node at the new address, so
 //! that a mistyped address does not replace a working one.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::{MemberChange, Membership, NodeId, ReadMode, ReplicatedLog, StoreIdent};

@@ -56,7 +56,7 @@ impl Incoming {
         }
         self.partial = None;
         let offset = match manifest::load(&self.path) {
-            Ok(present) if present == *manifest => self.resume(manifest)?,
+            Ok(current) if current == *manifest => self.resume(manifest)?,
             _ => {
                 self.start(manifest).inspect_err(|_| files::discard(&self.path))?;
                 0
@@ -150,8 +150,8 @@ impl PartialSnapshot {
         for file in &self.manifest.files {
             let end = start + file.bytes;
             if self.offset < end && !rest.is_empty() {
-                let room = usize::try_from(end - self.offset).unwrap_or(usize::MAX);
-                let (now, later) = rest.split_at(rest.len().min(room));
+                let capacity = usize::try_from(end - self.offset).unwrap_or(usize::MAX);
+                let (now, later) = rest.split_at(rest.len().min(capacity));
                 let path = directory.join(&file.name);
                 write_at(&path, self.offset - start, now).map_err(StorageError::io("write", &path))?;
                 self.offset += now.len() as u64;

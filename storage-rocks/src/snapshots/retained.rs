@@ -120,9 +120,9 @@ impl RetainedSnapshots {
     /// Adds a snapshot by renaming the directory `from`, which contains its synced files.
     pub(crate) fn keep(&self, from: &Path, snapshot: SnapshotManifest) -> Result<Arc<SnapshotManifest>, StorageError> {
         let mut kept = self.kept.lock();
-        if let Some(present) = kept.iter().find(|present| present.id == snapshot.id) {
+        if let Some(current) = kept.iter().find(|current| current.id == snapshot.id) {
             files::discard(from);
-            return Ok(present.clone());
+            return Ok(current.clone());
         }
         manifest::save(from, &snapshot)?;
         let directory = self.path_of(snapshot.id);
@@ -221,13 +221,13 @@ fn read(
     let mut start = 0;
     for (number, file) in snapshot.files.iter().enumerate() {
         let at = offset + bytes.len() as u64;
-        let room = bytes_max - bytes.len();
+        let capacity = bytes_max - bytes.len();
         let end = start + file.bytes;
-        if at < end && room > 0 {
+        if at < end && capacity > 0 {
             if at == start {
                 next_check.check(directory, snapshot, number)?;
             }
-            let take = usize::try_from(end - at).unwrap_or(usize::MAX).min(room);
+            let take = usize::try_from(end - at).unwrap_or(usize::MAX).min(capacity);
             let from = bytes.len();
             bytes.resize(from + take, 0);
             let path = directory.join(&file.name);

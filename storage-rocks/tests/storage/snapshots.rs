@@ -159,7 +159,7 @@ fn a_full_disk_prevents_only_snapshots() {
     let mut command = child.command("snapshots::child_process_on_a_full_disk");
     let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     synchronize(&mut process, "may be full", || child.disk.fill().unwrap());
-    synchronize(&mut process, "may have room", || child.disk.make_room().unwrap());
+    synchronize(&mut process, "may have room", || child.disk.free_capacity().unwrap());
     assert!(process.wait().unwrap().success());
 }
 

@@ -36,7 +36,7 @@ enum Form {
 }
 
 #[derive(Debug)]
-struct Node {
+struct StateNode {
     form: Form,
     bytes: u64,
     hash: u64,
@@ -44,7 +44,7 @@ struct Node {
 
 #[derive(Debug)]
 pub(crate) struct States {
-    nodes: Vec<Node>,
+    nodes: Vec<StateNode>,
     by_hash: HashMap<(u64, u64), Vec<State>>,
     appended: HashMap<(State, State), State>,
 }
@@ -52,7 +52,7 @@ pub(crate) struct States {
 impl States {
     pub(crate) fn new() -> States {
         let markers = [State::ABSENT, State::UNOBSERVED, State::IMPOSSIBLE];
-        let nodes = markers.iter().map(|_| Node { form: Form::Marker, bytes: 0, hash: 0 }).collect();
+        let nodes = markers.iter().map(|_| StateNode { form: Form::Marker, bytes: 0, hash: 0 }).collect();
         States { nodes, by_hash: HashMap::new(), appended: HashMap::new() }
     }
 
@@ -115,7 +115,7 @@ impl States {
     fn add(&mut self, form: Form, bytes: u64, hash: u64) -> State {
         assert!(self.nodes.len() < u32::MAX as usize, "a search reaches its state limit long before");
         let state = State(self.nodes.len() as u32);
-        self.nodes.push(Node { form, bytes, hash });
+        self.nodes.push(StateNode { form, bytes, hash });
         self.by_hash.entry((bytes, hash)).or_default().push(state);
         state
     }

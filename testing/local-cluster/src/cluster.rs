@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use udp_fault_proxy::{LinkName, Links, Relay, RelayConfig, RouteConfig};
 
 use crate::error::ClusterError;
-use crate::node::Node;
+use crate::node::LocalNode;
 use crate::ports::{free_port, loopback};
 use crate::program::{certificates, program_at};
 
@@ -22,7 +22,7 @@ use crate::program::{certificates, program_at};
 #[derive(Debug)]
 pub struct LocalCluster {
     /// The nodes by id, whether they run or not.
-    pub nodes: BTreeMap<u64, Node>,
+    pub nodes: BTreeMap<u64, LocalNode>,
     /// The flags of every node.
     pub flags: Vec<String>,
     /// Whether the nodes exit if this process is killed. The default is true.
@@ -58,7 +58,7 @@ impl LocalCluster {
     }
 
     fn add_node(&mut self, id: u64) -> Result<(), ClusterError> {
-        let node = Node::new(&self.program, self.directory.join(format!("node{id}")))?;
+        let node = LocalNode::new(&self.program, self.directory.join(format!("node{id}")))?;
         assert!(self.nodes.insert(id, node).is_none(), "node {id} exists");
         Ok(())
     }
@@ -99,7 +99,7 @@ impl LocalCluster {
     }
 
     /// Returns a node, so that the caller can change its settings.
-    pub fn node(&mut self, id: u64) -> &mut Node {
+    pub fn node(&mut self, id: u64) -> &mut LocalNode {
         self.nodes.get_mut(&id).unwrap_or_else(|| panic!("there is no node {id}"))
     }
 

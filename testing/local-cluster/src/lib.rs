@@ -29,7 +29,7 @@ pub use cluster::LocalCluster;
 pub use error::ClusterError;
 pub use failure::{Failure, FailureKind};
 pub use history::Recorder;
-pub use node::Node;
+pub use node::LocalNode;
 pub use ports::{base_port, free_port, loopback};
 pub use probe::get;
 pub use program::{program_at, service_beside_this_program};

@@ -9,7 +9,7 @@ use crate::ports::free_port;
 
 /// A node of a [`LocalCluster`](crate::LocalCluster). A change of its settings takes effect at its next start.
 #[derive(Debug)]
-pub struct Node {
+pub struct LocalNode {
     /// The program that the node runs.
     pub program: PathBuf,
     /// The port for peers and for clients over QUIC.
@@ -32,9 +32,9 @@ pub struct Node {
     pub(crate) process: Option<Child>,
 }
 
-impl Node {
-    pub(crate) fn new(program: &Path, data_dir: PathBuf) -> Result<Node, ClusterError> {
-        Ok(Node {
+impl LocalNode {
+    pub(crate) fn new(program: &Path, data_dir: PathBuf) -> Result<LocalNode, ClusterError> {
+        Ok(LocalNode {
             program: program.to_owned(),
             listen: free_port()?,
             http: free_port()?,

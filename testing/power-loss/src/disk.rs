@@ -163,7 +163,7 @@ impl Disk {
         self.shadow.end_sync_delay()
     }
 
-    /// Makes every write fail with `ENOSPC`, until [`make_room`](Disk::make_room) or a power failure.
+    /// Makes every write fail with `ENOSPC`, until [`free_capacity`](Disk::make_room) or a power failure.
     ///
     /// # Errors
     /// Fails if the control file for this fault cannot be written.
@@ -184,8 +184,8 @@ impl Disk {
     ///
     /// # Errors
     /// Fails if the disk is not full, or if the control file for this fault cannot be removed.
-    pub fn make_room(&self) -> io::Result<()> {
-        self.shadow.make_room()
+    pub fn free_capacity(&self) -> io::Result<()> {
+        self.shadow.free_capacity()
     }
 
     /// Resets the shadow, so that all existing files count as durable and no fault is active.

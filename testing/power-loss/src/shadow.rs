@@ -100,14 +100,14 @@ impl Shadow {
         let live = File::open(self.live(inode))?;
         let durable = OpenOptions::new().create(true).append(true).open(self.durable(inode))?;
         let mut done = durable.metadata()?.len();
-        let present = live.metadata()?.len();
-        if present < done {
-            durable.set_len(present)?;
-            done = present;
+        let current = live.metadata()?.len();
+        if current < done {
+            durable.set_len(current)?;
+            done = current;
         }
         let mut buffer = Vec::new();
-        while done < length.min(present) {
-            let bytes = COPY_BYTES.min(length.min(present) - done);
+        while done < length.min(current) {
+            let bytes = COPY_BYTES.min(length.min(current) - done);
             buffer.resize(usize::try_from(bytes).map_err(io::Error::other)?, 0);
             live.read_exact_at(&mut buffer, done)?;
             io::Write::write_all(&mut &durable, &buffer)?;
@@ -251,7 +251,7 @@ impl Shadow {
         self.replace_flag(FULL, path.as_os_str().as_bytes())
     }
 
-    pub(crate) fn make_room(&self) -> io::Result<()> {
+    pub(crate) fn free_capacity(&self) -> io::Result<()> {
         fs::remove_file(self.directory.join(FULL))
     }
 

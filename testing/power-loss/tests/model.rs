@@ -233,7 +233,7 @@ fn writes_fail_while_the_disk_is_full() {
     test.disk.fill().unwrap();
     let output = test.try_run("printf one | dd of=a");
     assert!(String::from_utf8_lossy(&output.stderr).contains("No space left"), "{output:?}");
-    test.disk.make_room().unwrap();
+    test.disk.free_capacity().unwrap();
     test.run("printf one | dd of=a conv=fsync; sync .");
     test.lose_power();
     test.assert_files(&[("a", "one")]);
@@ -247,7 +247,7 @@ fn only_the_given_path_can_be_full() {
     let output = test.try_run("printf one | dd of=full/a");
     assert!(String::from_utf8_lossy(&output.stderr).contains("No space left"), "{output:?}");
     test.run("printf one | dd of=b; printf two | dd of=full-not");
-    test.disk.make_room().unwrap();
+    test.disk.free_capacity().unwrap();
     test.run("printf one | dd of=full/a");
 }
 

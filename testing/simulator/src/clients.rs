@@ -49,7 +49,7 @@ pub use workload::{SessionWorkload, Workload};
 
 use crate::checks::Violation;
 use crate::protocol::Protocol;
-use crate::world::{Answer, World};
+use crate::world::{Response, World};
 
 #[derive(Debug)]
 struct Client {
@@ -250,26 +250,26 @@ impl Clients {
         self.keep_alive.as_mut().map_or(Ok(()), |client| client.wake(world))
     }
 
-    pub fn receive_answers<P: Protocol>(&mut self, world: &mut World<P>) -> Result<(), ClientError> {
-        for answer in world.take_answers() {
+    pub fn receive_responses<P: Protocol>(&mut self, world: &mut World<P>) -> Result<(), ClientError> {
+        for response in world.take_responses() {
             let now = world.now();
             if let Some(client) = &mut self.keep_alive
-                && client.receive(&answer, now)?
+                && client.receive(&response, now)?
             {
                 continue;
             }
             // Ignore responses that arrive after a timeout or for a sleeping client.
-            let Some(at) = self.requests.remove(&answer.id()) else { continue };
+            let Some(at) = self.requests.remove(&response.id()) else { continue };
             if self.sleeps_until(at).is_some_and(|until| until > now) {
                 continue;
             }
             self.clients[at].request = None;
-            match answer {
+            match response {
                 // The users have changed, so the entry had no effect. The client retries at the same node.
-                Answer::Done { reply, .. } if reply == AUTH_CHANGED_REPLY => self.rejected(at, &Rejection::Busy, now),
-                Answer::Done { reply, .. } => self.replied(at, &Reply::decode(&reply)?, now)?,
-                Answer::Read { found, .. } => self.read(at, found, now)?,
-                Answer::Rejected { reason, .. } => self.rejected(at, &reason, now),
+                Response::Done { reply, .. } if reply == AUTH_CHANGED_REPLY => self.rejected(at, &Rejection::Busy, now),
+                Response::Done { reply, .. } => self.replied(at, &Reply::decode(&reply)?, now)?,
+                Response::Read { found, .. } => self.read(at, found, now)?,
+                Response::Rejected { reason, .. } => self.rejected(at, &reason, now),
             }
         }
         Ok(())

@@ -313,7 +313,7 @@ impl Counts {
             Event::Session(_, news) => match news {
                 SessionNews::Opened(_) => self.sessions_opened += 1,
                 SessionNews::Expired(_) => self.sessions_expired += 1,
-                SessionNews::Answered { .. } => self.duplicates += 1,
+                SessionNews::Responded { .. } => self.duplicates += 1,
                 SessionNews::Forgotten { .. } => self.forgotten += 1,
             },
             Event::Watched(_, changes) => self.changes_watched += changes,

@@ -75,7 +75,7 @@ fn session(node: NodeId, news: &SessionNews) -> String {
     match news {
         SessionNews::Opened(session) => format!("{node} opens session {session}"),
         SessionNews::Expired(session) => format!("{node} finds session {session} expired"),
-        SessionNews::Answered { session, number } => {
+        SessionNews::Responded { session, number } => {
             format!("{node} answers duplicate request {number} of session {session}")
         }
         SessionNews::Forgotten { session, number } => {

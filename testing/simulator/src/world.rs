@@ -10,7 +10,6 @@
 //! [`faults`](crate::World::crash).
 
 mod admin_ops;
-mod answers;
 mod applier;
 mod catch_up_time;
 mod clock;
@@ -26,6 +25,7 @@ pub(crate) mod health;
 mod node;
 mod recorder;
 pub(crate) mod request_log;
+mod responses;
 mod snapshots;
 mod store;
 mod watches;
@@ -43,16 +43,16 @@ use consensus_api::{
 use engine_multipaxos::options::{IMMEDIATE_CHANGES, RECONFIGURATION_WINDOW};
 use replica::SnapshotSettings;
 
-pub use self::answers::Answer;
-pub(crate) use self::answers::Api;
-use self::answers::PendingRead;
 use self::clock::{Clock, PPM_MAX};
 pub use self::cpu::CpuCost;
 use self::event_queue::{EventQueue, QueueKey, Scope, Task};
 use self::fault_injector::ActiveFaults;
 pub use self::faults::{PacketFilter, Survivors};
-use self::node::{Node, Process, first_store};
+use self::node::{Process, SimulatedNode, first_store};
 use self::request_log::RequestLog;
+pub(crate) use self::responses::Api;
+use self::responses::PendingRead;
+pub use self::responses::Response;
 use crate::checks::{Checks, IdentifiedDisk, Identity, IssuedRequest, Violation};
 use crate::disk::Disk;
 use crate::faults::atlas::FaultAtlas;
@@ -157,8 +157,8 @@ pub(crate) fn member(node: NodeId, store: StoreId) -> Member {
     Member { address: format!("node-{node}:1"), store, priority: 0 }
 }
 
-pub(crate) fn disks<P: Protocol>(nodes: &BTreeMap<NodeId, Node<P>>) -> Vec<IdentifiedDisk<'_>> {
-    nodes.values().flat_map(Node::disks).collect()
+pub(crate) fn disks<P: Protocol>(nodes: &BTreeMap<NodeId, SimulatedNode<P>>) -> Vec<IdentifiedDisk<'_>> {
+    nodes.values().flat_map(SimulatedNode::disks).collect()
 }
 
 /// More events than this at one instant count as an endless loop.
@@ -169,7 +169,7 @@ pub struct World<P: Protocol> {
     pub(crate) config: WorldConfig,
     pub(crate) now: MonoTime,
     pub(crate) random: SeededRandom,
-    pub(crate) nodes: BTreeMap<NodeId, Node<P>>,
+    pub(crate) nodes: BTreeMap<NodeId, SimulatedNode<P>>,
     pub(crate) network: Network,
     pub(crate) queue: EventQueue<P::Message>,
     pub(crate) checks: Checks,
@@ -182,7 +182,7 @@ pub struct World<P: Protocol> {
     pub(crate) requested_memberships: Vec<Arc<Membership>>,
     /// The number of chosen membership changes that have been traced.
     pub(crate) memberships_traced: usize,
-    pub(crate) answers: Option<Vec<Answer>>,
+    pub(crate) responses: Option<Vec<Response>>,
     events_this_instant: u32,
 }
 
@@ -203,7 +203,7 @@ impl<P: Protocol> World<P> {
     pub fn new(config: WorldConfig) -> Result<World<P>, Violation> {
         let mut random = SeededRandom::new(config.seed);
         let ids: Vec<NodeId> = (1..=config.all_nodes()).map(NodeId).collect();
-        let nodes = ids.iter().map(|id| (*id, Node::new(*id, draw_clock(&config, &mut random))));
+        let nodes = ids.iter().map(|id| (*id, SimulatedNode::new(*id, draw_clock(&config, &mut random))));
         let mut world = World {
             now: MonoTime::default(),
             nodes: nodes.collect(),
@@ -218,7 +218,7 @@ impl<P: Protocol> World<P> {
             faults: ActiveFaults::default(),
             pending_reads: BTreeMap::new(),
             request_log: RequestLog::default(),
-            answers: None,
+            responses: None,
             events_this_instant: 0,
             random,
             config,
@@ -339,7 +339,7 @@ impl<P: Protocol> World<P> {
 
     /// Returns the running leader with the highest ballot.
     pub fn leader(&self) -> Option<NodeId> {
-        let leads = |node: &Node<P>| node.status().filter(|status| status.role == Role::Leader);
+        let leads = |node: &SimulatedNode<P>| node.status().filter(|status| status.role == Role::Leader);
         self.nodes.values().filter_map(|node| Some((leads(node)?.ballot, node.id))).max().map(|(_, id)| id)
     }
 
@@ -371,8 +371,8 @@ impl<P: Protocol> World<P> {
     }
 
     /// Like [`World::run_until`], but stops at the first response to a client.
-    pub fn run_until_answered(&mut self, until: MonoTime) -> Result<(), Violation> {
-        while self.answers.as_ref().is_none_or(Vec::is_empty) {
+    pub fn run_until_response(&mut self, until: MonoTime) -> Result<(), Violation> {
+        while self.responses.as_ref().is_none_or(Vec::is_empty) {
             if !self.run_next(until, Scope::Everything)? {
                 self.now = self.now.max(until);
                 break;
@@ -428,7 +428,7 @@ impl<P: Protocol> World<P> {
     #[inline(never)]
     fn run_next(&mut self, until: MonoTime, scope: Scope) -> Result<bool, Violation> {
         let task = self.queue.first(scope);
-        let due = |node: &Node<P>| node.wakes_at().into_iter().chain(node.next_transfer()).min();
+        let due = |node: &SimulatedNode<P>| node.wakes_at().into_iter().chain(node.next_transfer()).min();
         let timer = self.nodes.values().filter_map(|node| Some((due(node)?.max(self.now), node.id))).min();
         match (task, timer) {
             (Some(key), timer) if key.0 <= until && timer.is_none_or(|(due, _)| key.0 <= due) => {
@@ -485,7 +485,7 @@ impl<P: Protocol> World<P> {
     }
 
     fn wake(&mut self, node: NodeId) -> Result<(), Violation> {
-        let next_transfer = self.nodes.get(&node).and_then(Node::next_transfer);
+        let next_transfer = self.nodes.get(&node).and_then(SimulatedNode::next_transfer);
         if next_transfer.is_some_and(|due| due <= self.now) {
             self.count_event(node)?;
             return self.run_transfers(node);

@@ -20,7 +20,7 @@ pub(crate) const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 /// This line is added to a node's log before its disk is filled.
 pub(crate) const DISK_FULL: &str = "soak: the disk is full";
 /// This line is added to a node's log once its disk has free space again.
-pub(crate) const DISK_HAS_ROOM: &str = "soak: the disk has room";
+pub(crate) const DISK_HAS_SPACE: &str = "soak: the disk has room";
 /// This line is added to a node's log once a file of its tables is damaged.
 pub(crate) const TABLES_DAMAGED: &str = "soak: the tables are damaged";
 /// This line is added to a node's log once the node finds no damage any more.
@@ -190,8 +190,8 @@ fn repair(cluster: &mut Cluster, fault: Fault, target: u64) -> Result<(), BoxErr
         Fault::Pause => cluster.processes.signal(target, Signal::CONT)?,
         Fault::FullDisk => {
             cluster.processes.kill(target)?;
-            cluster.disks[&target].make_room()?;
-            cluster.log(target, DISK_HAS_ROOM)?;
+            cluster.disks[&target].free_capacity()?;
+            cluster.log(target, DISK_HAS_SPACE)?;
             cluster.processes.start(target)?;
         }
         Fault::ClockStep => clock_beside(&cluster.disks[&target]).set_offset(0)?,

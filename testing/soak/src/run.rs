@@ -13,7 +13,7 @@ use local_cluster::Access;
 use crate::BoxError;
 use crate::clients::{Clients, PREFIX, REQUEST_TIMEOUT, Recorded, load};
 use crate::cluster::{Cluster, PERMANENT};
-use crate::faults::{DISK_FULL, DISK_HAS_ROOM, RECOVERY_LIMIT, SERVICE_LIMIT, TABLES_DAMAGED, TABLES_INTACT, perform};
+use crate::faults::{DISK_FULL, DISK_HAS_SPACE, RECOVERY_LIMIT, SERVICE_LIMIT, TABLES_DAMAGED, TABLES_INTACT, perform};
 use crate::findings::{Finding, Findings};
 use crate::resources::{Resources, Usage};
 use crate::schedule::{Profile, steps};
@@ -180,7 +180,7 @@ pub(crate) fn scan_logs(directory: &Path, findings: &Findings) -> Result<(), Box
 fn unexpected_errors(log: &str) -> impl Iterator<Item = &str> {
     let (mut is_full, mut is_damaged) = (false, false);
     log.lines().filter(move |line| {
-        is_full = (is_full || *line == DISK_FULL) && *line != DISK_HAS_ROOM;
+        is_full = (is_full || *line == DISK_FULL) && *line != DISK_HAS_SPACE;
         is_damaged = (is_damaged || *line == TABLES_DAMAGED) && *line != TABLES_INTACT;
         match (is_full, is_damaged) {
             (true, _) => line.contains("panicked at"),
@@ -204,7 +204,7 @@ mod tests {
 
     #[test]
     fn errors_are_expected_only_while_the_disk_is_full() {
-        let log = [" ERROR 1", DISK_FULL, " ERROR 2", "panicked at 3", DISK_HAS_ROOM, " ERROR 4"].join("\n");
+        let log = [" ERROR 1", DISK_FULL, " ERROR 2", "panicked at 3", DISK_HAS_SPACE, " ERROR 4"].join("\n");
         assert_eq!(unexpected_errors(&log).collect::<Vec<_>>(), [" ERROR 1", "panicked at 3", " ERROR 4"]);
     }
 

@@ -10,7 +10,7 @@ use consensus_api::{
 };
 
 use super::node::{Disk, ballot, config, entry, request, voters};
-use super::protocol_rules::{LEADER, Node, ProtocolMessages, elect, leader_with, node_with, read_rounds, votes_for};
+use super::protocol_rules::{LEADER, NodeOf, ProtocolMessages, elect, leader_with, node_with, read_rounds, votes_for};
 
 /// Generates a test for every rule: `lease_rules!(RaftMessages)`.
 #[macro_export]
@@ -57,12 +57,12 @@ fn leasing(id: u64) -> EngineConfig {
     config
 }
 
-fn leader<M: ProtocolMessages>() -> Node<M> {
+fn leader<M: ProtocolMessages>() -> NodeOf<M> {
     leader_with::<M>(leasing(1))
 }
 
 /// Returns node 2 or 3 as a follower that has the leader's first entry and has just granted a lease.
-fn follower<M: ProtocolMessages>(id: u64) -> Node<M> {
+fn follower<M: ProtocolMessages>(id: u64) -> NodeOf<M> {
     let mut node = node_with::<M>(leasing(id));
     node.receive(1, M::replicate_first(LEADER));
     node.receive(1, M::heartbeat(LEADER, 1));
@@ -72,23 +72,23 @@ fn follower<M: ProtocolMessages>(id: u64) -> Node<M> {
 }
 
 /// Delivers a lease grant to the leader.
-fn grant<M: ProtocolMessages>(node: &mut Node<M>, from: u64, round: u64) {
+fn grant<M: ProtocolMessages>(node: &mut NodeOf<M>, from: u64, round: u64) {
     node.receive(from, M::heartbeat_reply(node.ballot(), round, GRANT));
 }
 
-fn read<M: ProtocolMessages>(node: &mut Node<M>, sequence: u64, mode: ReadMode) {
+fn read<M: ProtocolMessages>(node: &mut NodeOf<M>, sequence: u64, mode: ReadMode) {
     node.step(Input::Read { id: request(1, sequence), mode });
 }
 
 /// Returns whether a new read is served at once.
-fn is_served<M: ProtocolMessages>(node: &mut Node<M>, sequence: u64, mode: ReadMode) -> bool {
+fn is_served<M: ProtocolMessages>(node: &mut NodeOf<M>, sequence: u64, mode: ReadMode) -> bool {
     read::<M>(node, sequence, mode);
     node.reads_ready.iter().any(|ready| ready.id == request(1, sequence))
 }
 
 /// Returns the read rounds of the heartbeats sent since the last call. Round 1 is left out, because the leader may
 /// repeat it when it sends a commit index.
-fn new_rounds<M: ProtocolMessages>(node: &mut Node<M>) -> Vec<u64> {
+fn new_rounds<M: ProtocolMessages>(node: &mut NodeOf<M>) -> Vec<u64> {
     read_rounds::<M>(node).into_iter().filter(|round| *round > 1).collect()
 }
 
@@ -155,7 +155,7 @@ pub fn without_leases_a_lease_read_is_an_index_read<M: ProtocolMessages>() {
 /// Checks that a new leader serves no lease read until the entries of earlier ballots in its log are committed.
 pub fn a_lease_serves_no_reads_before_the_inherited_entries_are_committed<M: ProtocolMessages>() {
     let disk = Disk::of([entry(1, 2, 9), entry(2, 2, 9)], ballot(2, 9), 0);
-    let mut node = Node::<M>::on(leasing(1), voters(&[1, 2, 3]), disk);
+    let mut node = NodeOf::<M>::on(leasing(1), voters(&[1, 2, 3]), disk);
     elect::<M>(&mut node);
     node.sync();
     grant::<M>(&mut node, 2, 1);
@@ -200,7 +200,7 @@ pub fn a_leader_that_steps_down_loses_its_lease<M: ProtocolMessages>() {
 
 /// Checks that the only voter of a cluster serves lease reads as soon as it leads, also after a restart.
 pub fn a_single_voter_has_a_lease_at_once_even_after_a_restart<M: ProtocolMessages>() {
-    let mut node = Node::<M>::on(leasing(1), voters(&[1]), Disk::default());
+    let mut node = NodeOf::<M>::on(leasing(1), voters(&[1]), Disk::default());
     for _ in 0..2 {
         node.step(Input::Tick);
         node.sync();
@@ -249,7 +249,7 @@ pub fn a_grant_is_durable_before_the_first_reply_and_written_once<M: ProtocolMes
 
 /// Checks that a follower whose hard state has no grant yet replies without a grant until it has stored the grant.
 pub fn a_follower_from_before_leases_were_enabled_writes_its_first_grant<M: ProtocolMessages>() {
-    let mut node = Node::<M>::on(leasing(2), voters(&[1, 2, 3]), Disk::of([], LEADER, 0));
+    let mut node = NodeOf::<M>::on(leasing(2), voters(&[1, 2, 3]), Disk::of([], LEADER, 0));
     node.receive(1, M::heartbeat(LEADER, 1));
     node.receive(1, M::heartbeat(LEADER, 2));
     let without_grant = [1, 2].map(|round| (1, M::heartbeat_reply(LEADER, round, Duration::ZERO)));
@@ -321,13 +321,13 @@ pub fn a_forced_election_replaces_the_leader_once_the_grants_have_expired<M: Pro
     let mut waited = 0;
     while two.role() != Role::Leader {
         two.sync();
-        two.answer_log_reads();
+        two.serve_log_reads();
         for (to, message) in two.sent() {
             if to == 1 { &mut one } else { &mut three }.receive(2, message);
         }
         for (from, node) in [(1, &mut one), (3, &mut three)] {
             node.sync();
-            node.answer_log_reads();
+            node.serve_log_reads();
             for message in node.sent_to(2) {
                 two.receive(from, message);
             }
@@ -403,7 +403,7 @@ pub fn a_restarted_voter_waits_for_its_old_grant_and_not_for_its_new_timeout<M: 
 
 /// Checks that a restarted voter votes immediately if it has never stored a grant.
 pub fn a_restarted_voter_without_a_grant_votes_at_once<M: ProtocolMessages>() {
-    let mut node = Node::<M>::with_disk(2, Disk::of([], LEADER, 0));
+    let mut node = NodeOf::<M>::with_disk(2, Disk::of([], LEADER, 0));
     assert!(votes_for::<M>(&mut node, ballot(2, 3), false, None));
 }
 

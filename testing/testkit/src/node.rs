@@ -137,7 +137,7 @@ impl Disk {
 }
 
 /// A protocol with its disk and its pending effects.
-pub struct Node<P: Protocol> {
+pub struct ProtocolNode<P: Protocol> {
     /// The engine under test.
     pub engine: ProtocolEngine<P>,
     /// The engine's configuration. A change takes effect at the next [`restart`](Self::restart).
@@ -172,27 +172,27 @@ pub struct Node<P: Protocol> {
     pub connected_peers: Arc<Membership>,
 }
 
-impl<P: Protocol> Node<P> {
+impl<P: Protocol> ProtocolNode<P> {
     /// Creates node `id` of a cluster with voters 1 to 3, with a blank disk.
-    pub fn blank(id: u64) -> Node<P> {
-        Node::on(config(id), voters(&[1, 2, 3]), Disk::default())
+    pub fn blank(id: u64) -> ProtocolNode<P> {
+        ProtocolNode::on(config(id), voters(&[1, 2, 3]), Disk::default())
     }
 
     /// Creates node `id` of a cluster with voters 1 to 3, with this disk.
-    pub fn with_disk(id: u64, disk: Disk) -> Node<P> {
-        Node::on(config(id), voters(&[1, 2, 3]), disk)
+    pub fn with_disk(id: u64, disk: Disk) -> ProtocolNode<P> {
+        ProtocolNode::on(config(id), voters(&[1, 2, 3]), disk)
     }
 
     /// Creates a node with these initial members and this disk.
     ///
     /// # Panics
     /// If the engine cannot recover from the disk.
-    pub fn on(config: EngineConfig, members: Membership, disk: Disk) -> Node<P> {
+    pub fn on(config: EngineConfig, members: Membership, disk: Disk) -> ProtocolNode<P> {
         let now = MonoTime::from_micros(1_000_000);
         let engine = Engine::recover(config.clone(), disk.recovered(members.clone()), now)
             .expect("the engine accepts its own disk");
         let connected_peers = ProtocolEngine::status(&engine).membership;
-        Node {
+        ProtocolNode {
             engine,
             config,
             members,
@@ -301,7 +301,7 @@ impl<P: Protocol> Node<P> {
     }
 
     /// Serves the engine's log reads.
-    pub fn answer_log_reads(&mut self) {
+    pub fn serve_log_reads(&mut self) {
         for request in std::mem::take(&mut self.log_read) {
             let entries = self.disk.read(request);
             self.step(Input::EntriesRead { id: request.id, entries });
@@ -361,7 +361,7 @@ impl<P: Protocol> Node<P> {
         let mut config = self.config.clone();
         (config.boot, config.seed) = (config.boot + 1, config.seed + 100);
         let now = self.now;
-        *self = Node::on(config, self.members.clone(), self.disk.clone());
+        *self = ProtocolNode::on(config, self.members.clone(), self.disk.clone());
         self.now = now.max(self.now);
     }
 

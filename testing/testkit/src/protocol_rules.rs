@@ -16,7 +16,7 @@ use super::node::{self, Disk, ballot, config, entry, request, voters};
 /// The message type of the protocol that `M` describes.
 pub type Message<M> = <<M as ProtocolMessages>::Protocol as Protocol>::Message;
 /// A test node that runs the protocol that `M` describes.
-pub type Node<M> = node::Node<<M as ProtocolMessages>::Protocol>;
+pub type NodeOf<M> = node::ProtocolNode<<M as ProtocolMessages>::Protocol>;
 
 /// Builds and inspects the messages of a protocol. A builder's first argument is the ballot of the leader or candidate.
 pub trait ProtocolMessages: Sized {
@@ -79,14 +79,14 @@ macro_rules! protocol_rules {
             a_leader_sends_entries_before_they_are_durable_and_counts_its_own_copy_afterwards,
             two_followers_commit_an_entry_without_the_leaders_disk,
             a_committed_entry_that_exceeds_the_cache_blocks_no_proposal,
-            a_paused_leader_steps_down_before_it_answers_a_read,
+            a_paused_leader_steps_down_before_it_serves_a_read,
             a_new_leaders_reads_include_the_inherited_entries,
             timeout_now_is_repeated_every_interval_and_the_leader_continues_when_a_transfer_fails,
             timeout_now_counts_only_from_the_leader_of_the_current_ballot,
             a_successor_campaigns_at_once_and_names_the_old_leader,
             a_leader_with_a_dead_follower_does_not_grow_over_a_million_entries,
             a_leader_whose_disk_hangs_rejects_proposals_at_its_memory_limit,
-            an_inactive_peer_gets_only_heartbeats_until_it_answers,
+            an_inactive_peer_gets_only_heartbeats_until_it_responds,
         }
         $crate::protocol_rules! { @tests $messages, slow_rules;
             a_follower_far_behind_on_a_slow_link_gets_each_entry_once,
@@ -113,22 +113,22 @@ pub fn first_entry(leader: Ballot) -> consensus_api::SharedEntry {
     entry(1, leader.round, leader.node.0)
 }
 
-pub(super) fn node_with<M: ProtocolMessages>(config: EngineConfig) -> Node<M> {
-    Node::<M>::on(config, voters(&[1, 2, 3]), Disk::default())
+pub(super) fn node_with<M: ProtocolMessages>(config: EngineConfig) -> NodeOf<M> {
+    NodeOf::<M>::on(config, voters(&[1, 2, 3]), Disk::default())
 }
 
 /// Elects node 1 by the vote of node 2.
-pub(super) fn elect<M: ProtocolMessages>(node: &mut Node<M>) {
+pub(super) fn elect<M: ProtocolMessages>(node: &mut NodeOf<M>) {
     node.step(Input::Campaign);
     node.sync();
-    node.answer_log_reads();
+    node.serve_log_reads();
     node.receive(2, M::vote(node.ballot(), &Disk::default()));
     assert_eq!(node.role(), Role::Leader);
 }
 
 /// Returns node 1 as the leader of ballot 1.1, with its first entry committed. Round 1 has just begun, and no peer has
 /// responded to it.
-pub(super) fn leader_with<M: ProtocolMessages>(config: EngineConfig) -> Node<M> {
+pub(super) fn leader_with<M: ProtocolMessages>(config: EngineConfig) -> NodeOf<M> {
     let mut node = node_with::<M>(config);
     elect::<M>(&mut node);
     if node.last() == 0 {
@@ -142,13 +142,13 @@ pub(super) fn leader_with<M: ProtocolMessages>(config: EngineConfig) -> Node<M> 
 }
 
 /// Returns the read rounds of the heartbeats that the node has sent.
-pub(super) fn read_rounds<M: ProtocolMessages>(node: &mut Node<M>) -> Vec<u64> {
+pub(super) fn read_rounds<M: ProtocolMessages>(node: &mut NodeOf<M>) -> Vec<u64> {
     node.sent().iter().filter_map(|(_, message)| M::read_round(message)).collect()
 }
 
 /// Returns whether the node votes for a candidate with an equal log.
 pub(super) fn votes_for<M: ProtocolMessages>(
-    node: &mut Node<M>,
+    node: &mut NodeOf<M>,
     candidate: Ballot,
     forced: bool,
     transferred_from: Option<Ballot>,
@@ -167,7 +167,7 @@ pub(super) fn votes_for<M: ProtocolMessages>(
 
 /// Checks that a candidate sends no vote request until its new ballot is durable.
 pub fn a_vote_request_is_sent_once_the_candidates_ballot_is_durable<M: ProtocolMessages>() {
-    let mut node = Node::<M>::blank(1);
+    let mut node = NodeOf::<M>::blank(1);
     node.step(Input::Campaign);
     assert_eq!(node.sent(), []);
     node.sync();
@@ -177,7 +177,7 @@ pub fn a_vote_request_is_sent_once_the_candidates_ballot_is_durable<M: ProtocolM
 
 /// Checks that a candidate counts its own vote only once the write with its new ballot is durable.
 pub fn a_candidates_own_vote_counts_once_it_is_durable<M: ProtocolMessages>() {
-    let mut node = Node::<M>::blank(1);
+    let mut node = NodeOf::<M>::blank(1);
     node.receive(2, M::replicate_first(ballot(1, 2)));
     node.step(Input::Campaign);
     node.receive(2, M::vote(ballot(2, 1), &Disk::default()));
@@ -189,7 +189,7 @@ pub fn a_candidates_own_vote_counts_once_it_is_durable<M: ProtocolMessages>() {
 
 /// Checks that a voter sends its vote only once the vote is durable, even in response to a repeated request.
 pub fn a_vote_is_sent_once_it_is_durable_even_if_requested_twice<M: ProtocolMessages>() {
-    let (mut node, candidate) = (Node::<M>::blank(1), ballot(4, 2));
+    let (mut node, candidate) = (NodeOf::<M>::blank(1), ballot(4, 2));
     for _ in 0..2 {
         node.receive(2, M::vote_request(candidate, &Disk::default(), false, None));
         assert_eq!(node.sent(), []);
@@ -201,7 +201,7 @@ pub fn a_vote_is_sent_once_it_is_durable_even_if_requested_twice<M: ProtocolMess
 
 /// Checks that a candidate ignores a vote for the ballot of its previous campaign.
 pub fn a_vote_for_an_earlier_campaign_does_not_count<M: ProtocolMessages>() {
-    let mut node = Node::<M>::blank(1);
+    let mut node = NodeOf::<M>::blank(1);
     for _ in 0..2 {
         node.step(Input::Campaign);
         node.sync();
@@ -216,7 +216,7 @@ pub fn a_vote_for_an_earlier_campaign_does_not_count<M: ProtocolMessages>() {
 /// forced election (Raft thesis §4.2.3).
 pub fn a_voter_with_a_leader_ignores_other_candidates_unless_forced<M: ProtocolMessages>() {
     for forced in [false, true] {
-        let mut node = Node::<M>::blank(2);
+        let mut node = NodeOf::<M>::blank(2);
         node.receive(1, M::heartbeat(LEADER, 1));
         node.sync();
         node.sent();
@@ -230,7 +230,7 @@ pub fn a_voter_with_a_leader_ignores_other_candidates_unless_forced<M: ProtocolM
 
 /// Checks that the only voter campaigns at its first tick, and commits each entry as soon as the entry is durable.
 pub fn a_single_voter_leads_at_once_and_commits_with_its_own_disk<M: ProtocolMessages>() {
-    let mut node = Node::<M>::on(config(1), voters(&[1]), Disk::default());
+    let mut node = NodeOf::<M>::on(config(1), voters(&[1]), Disk::default());
     node.step(Input::Tick);
     assert_eq!(node.role(), Role::Candidate);
     node.sync();
@@ -251,7 +251,7 @@ pub fn a_node_with_another_disk_than_the_members_know_is_no_voter<M: ProtocolMes
     for (store, role) in
         [(Some(StoreId(1)), Role::Candidate), (None, Role::Candidate), (Some(StoreId(2)), Role::Learner)]
     {
-        let mut node = Node::<M>::on(EngineConfig { store, ..config(1) }, members.clone(), Disk::default());
+        let mut node = NodeOf::<M>::on(EngineConfig { store, ..config(1) }, members.clone(), Disk::default());
         node.step(Input::Campaign);
         assert_eq!(node.role(), role, "{store:?}");
     }
@@ -261,7 +261,7 @@ pub fn a_node_with_another_disk_than_the_members_know_is_no_voter<M: ProtocolMes
 
 /// Checks that a follower acknowledges an entry only once the entry is durable, and writes a repeated entry only once.
 pub fn an_acknowledgement_is_sent_once_its_entries_are_durable<M: ProtocolMessages>() {
-    let mut node = Node::<M>::blank(2);
+    let mut node = NodeOf::<M>::blank(2);
     node.receive(1, M::replicate_first(LEADER));
     node.receive(1, M::replicate_first(LEADER));
     assert_eq!(node.sent(), [], "the entry is in the log, but not durable yet");
@@ -272,7 +272,7 @@ pub fn an_acknowledgement_is_sent_once_its_entries_are_durable<M: ProtocolMessag
 
 /// Checks that a heartbeat reply waits until a new ballot is durable, but does not wait for unsynced entries.
 pub fn a_heartbeat_reply_waits_for_a_new_ballot_to_be_durable_but_not_for_entries<M: ProtocolMessages>() {
-    let (mut node, leader) = (Node::<M>::blank(2), ballot(3, 1));
+    let (mut node, leader) = (NodeOf::<M>::blank(2), ballot(3, 1));
     let reply = |round| (1, M::heartbeat_reply(leader, round, Duration::ZERO));
     node.receive(1, M::heartbeat(leader, 1));
     assert_eq!(node.sent(), []);
@@ -327,7 +327,7 @@ pub fn a_committed_entry_that_exceeds_the_cache_blocks_no_proposal<M: ProtocolMe
 
 /// Checks that a leader sends only heartbeats to a peer that has been silent for an election timeout, and resumes
 /// replication once the peer responds.
-pub fn an_inactive_peer_gets_only_heartbeats_until_it_answers<M: ProtocolMessages>() {
+pub fn an_inactive_peer_gets_only_heartbeats_until_it_responds<M: ProtocolMessages>() {
     let mut node = leader_with::<M>(config(1));
     for round in 1..=12 {
         node.tick(10);
@@ -346,7 +346,7 @@ pub fn an_inactive_peer_gets_only_heartbeats_until_it_answers<M: ProtocolMessage
 
 /// Checks that a leader that was paused for longer than an election timeout steps down and rejects a pending read, even
 /// if a reply to the read's round then arrives.
-pub fn a_paused_leader_steps_down_before_it_answers_a_read<M: ProtocolMessages>() {
+pub fn a_paused_leader_steps_down_before_it_serves_a_read<M: ProtocolMessages>() {
     let mut node = leader_with::<M>(config(1));
     node.receive(2, M::heartbeat_reply(LEADER, 1, Duration::ZERO));
     node.step(Input::Read { id: request(1, 1), mode: ReadMode::Index });
@@ -360,7 +360,7 @@ pub fn a_paused_leader_steps_down_before_it_answers_a_read<M: ProtocolMessages>(
 /// Checks that a new leader's read index covers the entries of earlier ballots, even before it knows that they are
 /// committed.
 pub fn a_new_leaders_reads_include_the_inherited_entries<M: ProtocolMessages>() {
-    let mut node = Node::<M>::with_disk(1, Disk::of([entry(1, 2, 9), entry(2, 2, 9)], ballot(2, 9), 0));
+    let mut node = NodeOf::<M>::with_disk(1, Disk::of([entry(1, 2, 9), entry(2, 2, 9)], ballot(2, 9), 0));
     elect::<M>(&mut node);
     node.step(Input::Read { id: request(1, 1), mode: ReadMode::Index });
     node.receive(2, M::heartbeat_reply(node.ballot(), 1, Duration::ZERO));
@@ -375,14 +375,14 @@ pub fn a_new_leaders_reads_include_the_inherited_entries<M: ProtocolMessages>() 
 /// Checks that a leader repeats `TimeoutNow` at every heartbeat interval. After an election timeout it must report the
 /// transfer as failed and accept proposals again.
 pub fn timeout_now_is_repeated_every_interval_and_the_leader_continues_when_a_transfer_fails<M: ProtocolMessages>() {
-    let mut node = Node::<M>::blank(1);
+    let mut node = NodeOf::<M>::blank(1);
     elect::<M>(&mut node);
     node.sync();
     let last = node.last();
     for peer in [2, 3] {
         node.receive(peer, M::acknowledgement(LEADER, last));
     }
-    let sent = |node: &mut Node<M>| node.sent_to(3).into_iter().filter(|it| *it == M::timeout_now(LEADER)).count();
+    let sent = |node: &mut NodeOf<M>| node.sent_to(3).into_iter().filter(|it| *it == M::timeout_now(LEADER)).count();
     node.transfer(1, Some(3));
     assert_eq!(sent(&mut node), 1);
     node.tick(9);
@@ -405,12 +405,12 @@ pub fn timeout_now_is_repeated_every_interval_and_the_leader_continues_when_a_tr
 
 /// Checks that a node ignores `TimeoutNow` with an outdated ballot, or from a node other than the ballot's leader.
 pub fn timeout_now_counts_only_from_the_leader_of_the_current_ballot<M: ProtocolMessages>() {
-    let mut node = Node::<M>::blank(2);
+    let mut node = NodeOf::<M>::blank(2);
     node.receive(1, M::heartbeat(ballot(3, 1), 1));
     node.receive(1, M::timeout_now(ballot(2, 1)));
     node.receive(3, M::timeout_now(ballot(3, 1)));
     assert_eq!((node.role(), node.ballot().round), (Role::Follower, 3));
-    let mut node = Node::<M>::blank(2);
+    let mut node = NodeOf::<M>::blank(2);
     node.receive(1, M::timeout_now(ballot(3, 1)));
     assert_eq!((node.role(), node.ballot()), (Role::Candidate, ballot(4, 2)), "the leader need not be known before");
 }
@@ -418,7 +418,7 @@ pub fn timeout_now_counts_only_from_the_leader_of_the_current_ballot<M: Protocol
 /// Checks that `TimeoutNow` starts a forced campaign without a pre-vote, and that only this campaign's vote requests
 /// name the old leader.
 pub fn a_successor_campaigns_at_once_and_names_the_old_leader<M: ProtocolMessages>() {
-    let mut node = Node::<M>::blank(2);
+    let mut node = NodeOf::<M>::blank(2);
     node.receive(1, M::replicate_first(LEADER));
     node.sync();
     node.sent();

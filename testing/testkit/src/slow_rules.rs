@@ -12,7 +12,7 @@ use consensus_api::{Data, Engine, Input, Lane, RequestId, Role, codec};
 use engine_core::protocol_engine::EngineMessage;
 
 use super::node::{Disk, config, voters};
-use super::protocol_rules::{Message, Node, ProtocolMessages};
+use super::protocol_rules::{Message, NodeOf, ProtocolMessages};
 
 const ELECTION_TIMEOUT_MS: u64 = 100;
 /// The sync duration of a disk that hangs.
@@ -35,7 +35,7 @@ struct DiskSpeed {
 }
 
 struct Cluster<M: ProtocolMessages> {
-    nodes: BTreeMap<u64, Node<M>>,
+    nodes: BTreeMap<u64, NodeOf<M>>,
     disks: BTreeMap<u64, DiskSpeed>,
     links: BTreeMap<(u64, u64), Link<Message<M>>>,
     /// The partitioned nodes, whose incoming and outgoing messages are lost.
@@ -69,7 +69,7 @@ impl<M: ProtocolMessages> Cluster<M> {
             let mut config = config(id);
             config.seed = 10 * seed + id;
             config.limits.cache_bytes_max = cache_bytes_max;
-            (id, Node::<M>::on(config, voters(&[1, 2, 3]), Disk::default()))
+            (id, NodeOf::<M>::on(config, voters(&[1, 2, 3]), Disk::default()))
         };
         let link = |link| {
             let queues = BTreeMap::new();
@@ -95,7 +95,7 @@ impl<M: ProtocolMessages> Cluster<M> {
         cluster
     }
 
-    fn node(&mut self, id: u64) -> &mut Node<M> {
+    fn node(&mut self, id: u64) -> &mut NodeOf<M> {
         self.nodes.get_mut(&id).unwrap()
     }
 
@@ -137,7 +137,7 @@ impl<M: ProtocolMessages> Cluster<M> {
         for (id, node) in &mut self.nodes {
             node.tick(1);
             self.disks.get_mut(id).unwrap().run(self.now_ms, node);
-            node.answer_log_reads();
+            node.serve_log_reads();
             node.apply();
             for outgoing in std::mem::take(&mut node.outbox) {
                 let bytes = codec::encode(&outgoing.message).unwrap().len();
@@ -160,7 +160,7 @@ impl<M: ProtocolMessages> Cluster<M> {
 }
 
 impl DiskSpeed {
-    fn run<P: consensus_api::Protocol>(&mut self, now_ms: u64, node: &mut super::node::Node<P>) {
+    fn run<P: consensus_api::Protocol>(&mut self, now_ms: u64, node: &mut super::node::ProtocolNode<P>) {
         if self.sync_ms == 0 {
             return node.sync();
         }

@@ -92,7 +92,7 @@ pub fn run_all<D: SnapshotDisk>(mut blank: impl FnMut() -> D) {
         receive::a_transfer_continues_after_an_interruption,
         receive::a_transfer_continues_after_a_restart,
         receive::bytes_at_another_offset_are_ignored,
-        receive::a_new_transfer_replaces_the_present_one,
+        receive::a_new_transfer_replaces_the_current_one,
         receive::a_cancelled_transfer_starts_again,
         receive::an_incomplete_snapshot_is_not_installed,
         receive::an_outdated_snapshot_is_rejected,

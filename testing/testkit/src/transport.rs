@@ -172,7 +172,7 @@ pub async fn a_peer_that_restarts_is_reached_again<B: Testbed>(bed: &B) {
     meet(bed, &mut one, &mut two).await;
     two.transport.close().await;
     drop(two);
-    let mut two = Node::start(bed, TWO).await;
+    let mut two = Endpoint::start(bed, TWO).await;
     two.transport.set_membership(&bed.membership(&[ONE, TWO]));
     meet(bed, &mut one, &mut two).await;
     one.send(TWO, Lane::Requests, numbered(1));
@@ -206,7 +206,7 @@ pub async fn closing_ends_receive<B: Testbed>(bed: &B) {
 pub async fn a_new_member_is_reached<B: Testbed>(bed: &B) {
     let (mut one, mut two) = pair(bed).await;
     meet(bed, &mut one, &mut two).await;
-    let mut three = Node::start(bed, THREE).await;
+    let mut three = Endpoint::start(bed, THREE).await;
     let all = bed.membership(&[ONE, TWO, THREE]);
     for node in [&one, &two, &three] {
         node.transport.set_membership(&all);
@@ -238,15 +238,15 @@ pub async fn a_former_member_is_not_reached<B: Testbed>(bed: &B) {
 }
 
 /// A node under test, with its received messages.
-struct Node<T> {
+struct Endpoint<T> {
     id: NodeId,
     transport: T,
     arrived: VecDeque<Incoming>,
 }
 
-impl<T: Transport> Node<T> {
-    async fn start<B: Testbed<Transport = T>>(bed: &B, id: NodeId) -> Node<T> {
-        Node { id, transport: bed.start(id).await, arrived: VecDeque::new() }
+impl<T: Transport> Endpoint<T> {
+    async fn start<B: Testbed<Transport = T>>(bed: &B, id: NodeId) -> Endpoint<T> {
+        Endpoint { id, transport: bed.start(id).await, arrived: VecDeque::new() }
     }
 
     fn send(&self, to: NodeId, lane: Lane, payload: Bytes) {
@@ -276,10 +276,10 @@ impl<T: Transport> Node<T> {
 }
 
 /// Starts these nodes as members of one cluster.
-async fn cluster<B: Testbed>(bed: &B, ids: &[NodeId]) -> Vec<Node<B::Transport>> {
+async fn cluster<B: Testbed>(bed: &B, ids: &[NodeId]) -> Vec<Endpoint<B::Transport>> {
     let mut nodes = Vec::new();
     for id in ids {
-        nodes.push(Node::start(bed, *id).await);
+        nodes.push(Endpoint::start(bed, *id).await);
     }
     let membership = bed.membership(ids);
     for node in &nodes {
@@ -288,20 +288,20 @@ async fn cluster<B: Testbed>(bed: &B, ids: &[NodeId]) -> Vec<Node<B::Transport>>
     nodes
 }
 
-async fn pair<B: Testbed>(bed: &B) -> (Node<B::Transport>, Node<B::Transport>) {
+async fn pair<B: Testbed>(bed: &B) -> (Endpoint<B::Transport>, Endpoint<B::Transport>) {
     let mut nodes = cluster(bed, &[ONE, TWO]).await;
     let two = nodes.pop().expect("two nodes");
     (nodes.pop().expect("two nodes"), two)
 }
 
 /// Waits until both nodes can reach each other.
-async fn meet<B: Testbed>(bed: &B, a: &mut Node<B::Transport>, b: &mut Node<B::Transport>) {
+async fn meet<B: Testbed>(bed: &B, a: &mut Endpoint<B::Transport>, b: &mut Endpoint<B::Transport>) {
     reach(bed, a, b).await;
     reach(bed, b, a).await;
 }
 
 /// Sends probes until one arrives.
-async fn reach<B: Testbed>(bed: &B, from: &Node<B::Transport>, to: &mut Node<B::Transport>) {
+async fn reach<B: Testbed>(bed: &B, from: &Endpoint<B::Transport>, to: &mut Endpoint<B::Transport>) {
     within(bed, "the first probe", async {
         loop {
             from.send(to.id, Lane::Control, Bytes::from_static(PROBE));
@@ -317,7 +317,7 @@ async fn reach<B: Testbed>(bed: &B, from: &Node<B::Transport>, to: &mut Node<B::
 }
 
 /// Fills a lane to node two, which does not receive, until the sender's queue stops draining.
-async fn fill<B: Testbed>(bed: &B, from: &Node<B::Transport>, lane: Lane) {
+async fn fill<B: Testbed>(bed: &B, from: &Endpoint<B::Transport>, lane: Lane) {
     let flood = Flood::default();
     let filled = within(bed, "a full lane", async {
         let mut still = 0;
@@ -345,7 +345,7 @@ impl Default for Flood {
 
 impl Flood {
     /// Sends 256 MiB to node two.
-    fn pour<T: Transport>(&self, from: &Node<T>, lane: Lane) {
+    fn pour<T: Transport>(&self, from: &Endpoint<T>, lane: Lane) {
         for _ in 0..1024 {
             self.alive.fetch_add(1, Ordering::Relaxed);
             let counted = Counted { content: Arc::clone(&self.content), alive: Arc::clone(&self.alive) };

@@ -50,10 +50,10 @@ async fn the_service_receives_clients_and_their_streams() {
     assert_eq!(*client.name().unwrap().role(), CertificateRole::Client("ada".into()));
     let (mut send, mut receive) = within(connection.open_bi()).await.expect("a stream");
     send.write_all(b"hello").await.expect("written");
-    let (mut answer, mut question) = within(client.accept_stream()).await.expect("a stream");
+    let (mut response, mut question) = within(client.accept_stream()).await.expect("a stream");
     let mut heard = [0; 5];
     within(question.read_exact(&mut heard)).await.expect("read");
-    answer.write_all(&heard).await.expect("written");
+    response.write_all(&heard).await.expect("written");
     within(receive.read_exact(&mut heard)).await.expect("read");
     assert_eq!(&heard, b"hello");
     client.close(7, "enough");

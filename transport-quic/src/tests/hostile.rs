@@ -162,7 +162,7 @@ async fn the_rejection_of_an_older_or_later_version_names_the_expected_one() {
     let one = cluster.start(1).await;
     for found in [7, 255] {
         let (_endpoint, connection) = cluster.dial(&cluster.tls(2), PEER_ALPN).await.expect("TLS is in order");
-        let (mut stream, _answer) = connection.open_bi().await.expect("a stream");
+        let (mut stream, _response) = connection.open_bi().await.expect("a stream");
         stream.write_all(&[b'Q', b'r', found, 0, 0, 0]).await.expect("written");
         let (code, reason) = closed(&connection).await;
         assert_eq!(code, CLOSE_REJECTED);

@@ -51,9 +51,9 @@ async fn wait_for_message(from: (u64, &QuicTransport), receiver: (u64, &QuicTran
 async fn a_node_joins_although_all_founders_are_gone() {
     let cluster = TestCluster::new(4);
     let founders = with_member(with_member(Membership::default(), 8, GONE, StoreId(8)), 9, "127.0.0.1:10", StoreId(9));
-    let present = membership(&cluster, 7, &[1, 2, 3]);
-    let leader = start(&cluster, 1, &present).await;
-    let other = start(&cluster, 2, &present).await;
+    let current = membership(&cluster, 7, &[1, 2, 3]);
+    let leader = start(&cluster, 1, &current).await;
+    let other = start(&cluster, 2, &current).await;
     let joiner = start(&cluster, 4, &founders).await;
     assert!(!leader.peers().contains_key(&NodeId(4)), "it is not added yet");
     let added = membership(&cluster, 8, &[1, 2, 3, 4]);
@@ -64,7 +64,7 @@ async fn a_node_joins_although_all_founders_are_gone() {
         joiner.set_membership(&Membership { version, ..founders.clone() });
         assert_connected((1, &leader), (4, &joiner)).await;
     }
-    joiner.set_membership(&present);
+    joiner.set_membership(&current);
     joiner.set_membership(&added);
     other.set_membership(&added);
     assert_connected((1, &leader), (4, &joiner)).await;
@@ -77,8 +77,8 @@ async fn a_joining_node_accepts_a_founder_with_a_new_address_and_disk() {
     let cluster = TestCluster::new(3);
     let founders =
         with_member(with_member(Membership::default(), 1, GONE, StoreId(99)), 2, "127.0.0.1:10", StoreId(98));
-    let present = membership(&cluster, 5, &[1, 2, 3]);
-    let leader = start(&cluster, 1, &present).await;
+    let current = membership(&cluster, 5, &[1, 2, 3]);
+    let leader = start(&cluster, 1, &current).await;
     let joiner = start(&cluster, 3, &founders).await;
     assert_connected((1, &leader), (3, &joiner)).await;
     // A membership with the old leader, and one without it.
@@ -86,7 +86,7 @@ async fn a_joining_node_accepts_a_founder_with_a_new_address_and_disk() {
         joiner.set_membership(&Membership { version, ..members });
         assert_connected((1, &leader), (3, &joiner)).await;
     }
-    joiner.set_membership(&present);
+    joiner.set_membership(&current);
     assert_connected((1, &leader), (3, &joiner)).await;
     assert_eq!(joiner.peers()[&NodeId(1)].address, cluster.addresses[&NodeId(1)]);
     assert!(joiner.rejections().borrow().is_empty(), "{:?}", joiner.rejections().borrow());

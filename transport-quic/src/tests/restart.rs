@@ -51,7 +51,7 @@ async fn a_restarted_peer_is_reached_although_it_has_not_dialed_this_node() {
 }
 
 #[tokio::test]
-async fn a_restarted_peer_that_does_not_know_this_node_is_reached_and_answers() {
+async fn a_restarted_peer_that_does_not_know_this_node_is_reached_and_responds() {
     let cluster = TestCluster::new(2);
     let one = cluster.start(1).await;
     for _ in 0..3 {

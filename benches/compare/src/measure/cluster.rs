@@ -32,7 +32,7 @@ pub(super) struct Cluster<'a> {
     /// The name under which the supervisors know the cluster.
     pub name: String,
     /// The nodes by id.
-    pub nodes: BTreeMap<u64, Node<'a>>,
+    pub nodes: BTreeMap<u64, NodeProcess<'a>>,
     pub relay: Option<Relay>,
     /// The disk of node 1, if it is to hang.
     pub disk: Option<(Disk, TempDir)>,
@@ -42,7 +42,7 @@ pub(super) struct Cluster<'a> {
     ids: Vec<u64>,
 }
 
-pub(super) struct Node<'a> {
+pub(super) struct NodeProcess<'a> {
     pub host: &'a Host,
     /// The addresses for peers, for HTTP and for etcd's API. etcd itself serves its clients at `http`.
     pub peer: SocketAddr,
@@ -95,7 +95,7 @@ impl<'a> Cluster<'a> {
         let address = async || Ok::<_, BoxError>(SocketAddr::new(host.address, host.request(Request::Port).await?));
         let (peer, http) = (address().await?, address().await?);
         let etcd = if self.setup.subject.is_etcd() { http } else { address().await? };
-        self.nodes.insert(id, Node { host, peer, http, etcd, is_running: false });
+        self.nodes.insert(id, NodeProcess { host, peer, http, etcd, is_running: false });
         Ok(())
     }
 

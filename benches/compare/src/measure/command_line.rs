@@ -4,7 +4,7 @@ use measurements::BoxError;
 use power_loss::library_beside;
 use udp_fault_proxy::LinkName;
 
-use super::cluster::{Cluster, Node, Setup};
+use super::cluster::{Cluster, NodeProcess, Setup};
 use crate::hosts::Start;
 use crate::plan::Protocol;
 
@@ -27,7 +27,8 @@ impl Cluster<'_> {
     }
 
     fn service_flags(&self, id: u64) -> Vec<String> {
-        let (Setup { programs, subject, case, .. }, Node { peer, http, etcd, .. }) = (self.setup, &self.nodes[&id]);
+        let (Setup { programs, subject, case, .. }, NodeProcess { peer, http, etcd, .. }) =
+            (self.setup, &self.nodes[&id]);
         let engine = &subject.engine;
         let mut flags = vec![
             format!("--engine={engine}"),
@@ -51,7 +52,7 @@ impl Cluster<'_> {
 
     /// All settings that affect etcd's speed have their default values.
     fn etcd_flags(&self, id: u64) -> Vec<String> {
-        let Node { peer, etcd, .. } = &self.nodes[&id];
+        let NodeProcess { peer, etcd, .. } = &self.nodes[&id];
         let members: Vec<String> =
             self.nodes.iter().map(|(id, node)| format!("node{id}=http://{}", node.peer)).collect();
         vec![

@@ -10,7 +10,7 @@ use omnipaxos::util::LogEntry;
 use omnipaxos::{ClusterConfig, OmniPaxos, ServerConfig};
 use omnipaxos_storage::memory_storage::MemoryStorage;
 
-use super::single_thread::{Node, SingleThread};
+use super::single_thread::{LibraryNode, SingleThread};
 
 pub(crate) type OmniPaxosReplicas = SingleThread<OmniPaxosNode>;
 
@@ -41,7 +41,7 @@ impl OmniPaxosNode {
     }
 }
 
-impl Node for OmniPaxosNode {
+impl LibraryNode for OmniPaxosNode {
     type Message = Message<Command>;
 
     fn new(id: u64, voters: u64) -> OmniPaxosNode {

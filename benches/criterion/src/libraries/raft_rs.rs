@@ -11,7 +11,7 @@ use raft::storage::MemStorage;
 use raft::{Config, RawNode, StateRole};
 use slog::{Discard, Logger, o};
 
-use super::single_thread::{Node, SingleThread};
+use super::single_thread::{LibraryNode, SingleThread};
 
 /// The number of entries of an open tail in one proposal.
 const PROPOSED_TOGETHER: u64 = 1_000;
@@ -29,7 +29,7 @@ impl RaftRsNode {
     }
 }
 
-impl Node for RaftRsNode {
+impl LibraryNode for RaftRsNode {
     type Message = Message;
 
     fn new(id: u64, voters: u64) -> RaftRsNode {

@@ -3,7 +3,7 @@
 use crate::replicas::{Failover, Replicas};
 
 /// One replica.
-pub(crate) trait Node: Sized {
+pub(crate) trait LibraryNode: Sized {
     type Message;
 
     /// Creates replica `id` of a cluster with the voters 1 to `voters`.
@@ -32,14 +32,14 @@ pub(crate) trait Node: Sized {
 }
 
 /// Replicas in one thread.
-pub(crate) struct SingleThread<N: Node> {
+pub(crate) struct SingleThread<N: LibraryNode> {
     nodes: Vec<N>,
     in_flight: Vec<N::Message>,
     /// Messages to this node are lost.
     isolated: Option<u64>,
 }
 
-impl<N: Node> SingleThread<N> {
+impl<N: LibraryNode> SingleThread<N> {
     fn settle_until(&mut self, is_enough: impl Fn(&Self) -> bool) {
         loop {
             let mut busy = false;
@@ -66,7 +66,7 @@ impl<N: Node> SingleThread<N> {
     }
 }
 
-impl<N: Node> Replicas for SingleThread<N> {
+impl<N: LibraryNode> Replicas for SingleThread<N> {
     fn elected(voters: u64) -> SingleThread<N> {
         let nodes = (1..=voters).map(|id| N::new(id, voters)).collect();
         let mut replicas = SingleThread { nodes, in_flight: Vec::new(), isolated: None };
@@ -87,7 +87,7 @@ impl<N: Node> Replicas for SingleThread<N> {
     }
 }
 
-impl<N: Node> Failover for SingleThread<N> {
+impl<N: LibraryNode> Failover for SingleThread<N> {
     fn with_open_tail(entries: u64, data: &[u8]) -> SingleThread<N> {
         let mut replicas = SingleThread::<N>::elected(3);
         replicas.isolated = Some(1);

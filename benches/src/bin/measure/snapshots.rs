@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use benches::BoxError;
 use benches::puts::{PutStats, Puts};
-use benches::replicas::{Node, Replicas, Settings, transport_pair};
+use benches::replicas::{BenchNode, Replicas, Settings, transport_pair};
 use benches::transport_pair::OneWay;
 use bytes::Bytes;
 use clap::Args;
@@ -226,7 +226,7 @@ async fn fill(mib: u64, log: &Arc<dyn ReplicatedLog>, in_flight: u64) -> Result<
 }
 
 /// Returns the time until a node has applied an index.
-async fn arrival(node: &Node, index: u64) -> Result<Duration, BoxError> {
+async fn arrival(node: &BenchNode, index: u64) -> Result<Duration, BoxError> {
     let since = Instant::now();
     while node.replica.status().applied_index.0 < index {
         if since.elapsed() > WAIT_MAX {

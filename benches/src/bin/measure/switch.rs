@@ -85,14 +85,14 @@ impl Switch {
         let (other, mut engines) = (if first == "raft" { "paxos" } else { "raft" }, Vec::new());
         for second in 0..seconds {
             sleep_until(start + SECOND * second + SECOND / 4).await;
-            let present = operator.engine(TIMEOUT).await?;
+            let current = operator.engine(TIMEOUT).await?;
             if second % (self.seconds + 1) == self.seconds {
-                let engine = if present.engine == first { other } else { first }.to_owned();
+                let engine = if current.engine == first { other } else { first }.to_owned();
                 let reply =
                     operator.switch_engine(&SwitchRequest { engine, ..SwitchRequest::default() }, TIMEOUT).await?;
-                engines.push(format!("**{} → {}**", present.engine, reply.engine));
+                engines.push(format!("**{} → {}**", current.engine, reply.engine));
             } else {
-                engines.push(present.engine);
+                engines.push(current.engine);
             }
         }
         Ok(engines)

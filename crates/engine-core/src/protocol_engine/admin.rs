@@ -48,17 +48,17 @@ impl<P: Protocol> ProtocolEngine<P> {
 
     fn change_membership(&mut self, id: RequestId, target: &Membership) -> Result<(), Rejection> {
         self.check_not_transferring()?;
-        let present = self.protocol.changeable_members()?;
-        check(&present, target)?;
+        let current = self.protocol.changeable_members()?;
+        check(&current, target)?;
         let (me, status) = (self.config.node, self.protocol.status());
         let is_active = |node| node == me || self.protocol.is_active(node);
-        for node in new_voters(&present, target).filter(|node| *node != me) {
+        for node in new_voters(&current, target).filter(|node| *node != me) {
             let match_index = status.progress.get(&node).copied().unwrap_or_default();
             let behind = status.commit_index.0.saturating_sub(match_index.0);
-            check_learner(node, &present, target, behind, is_active(node))?;
+            check_learner(node, &current, target, behind, is_active(node))?;
         }
-        check_live(&present, target, self.config.write_quorum, is_active)?;
-        let membership = Arc::new(Membership { version: present.version + 1, ..target.clone() });
+        check_live(&current, target, self.config.write_quorum, is_active)?;
+        let membership = Arc::new(Membership { version: current.version + 1, ..target.clone() });
         self.append(Payload::Membership { id, membership })
     }
 }

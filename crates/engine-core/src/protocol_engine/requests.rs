@@ -85,7 +85,7 @@ impl<P: Protocol> ProtocolEngine<P> {
             }
             Forwarded::ReadIndex { ready } => {
                 self.effects.reads_ready.extend(self.reads.complete_delegated(&ready));
-                self.effects.reads_ready.extend(self.forward_queue.answered(ready));
+                self.effects.reads_ready.extend(self.forward_queue.responded(ready));
             }
         }
     }
@@ -212,12 +212,12 @@ impl<P: Protocol> ProtocolEngine<P> {
 
 /// Groups responses by the node whose clients wait for them.
 pub(super) fn by_origin<T>(
-    answers: impl IntoIterator<Item = T>,
+    responses: impl IntoIterator<Item = T>,
     id: impl Fn(&T) -> RequestId,
 ) -> BTreeMap<NodeId, Vec<T>> {
     let mut groups: BTreeMap<NodeId, Vec<T>> = BTreeMap::new();
-    for answer in answers {
-        groups.entry(id(&answer).origin).or_default().push(answer);
+    for response in responses {
+        groups.entry(id(&response).origin).or_default().push(response);
     }
     groups
 }

@@ -23,7 +23,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::driver::{Request, StatusSnapshot};
 use crate::handle::{NEW_LEADER_GRACE, RETRY_PAUSE, Replica, millis};
-use crate::pending::{Answer, Awaits};
+use crate::pending::{Awaits, Response};
 
 /// The longest pause between two attempts.
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(500);
@@ -60,14 +60,14 @@ impl Replica {
     /// Returns once the members of `target` are in force at this node, with an index that it has applied by then.
     pub(crate) async fn change_to(&self, target: &Membership, deadline: Instant) -> Result<LogIndex, RequestError> {
         let mut state = ChangeState::new(target.version, deadline);
-        if self.present_version() < state.version {
+        if self.current_version() < state.version {
             self.catch_up(&state).await?;
         }
         // Check the whole change before the first step.
         membership_change::check(&*self.stable_members(&mut state).await?, target)?;
         loop {
-            let present = self.stable_members(&mut state).await?;
-            let Some(step) = membership_change::next_step(&present, target) else { return Ok(self.applied_index()) };
+            let current = self.stable_members(&mut state).await?;
+            let Some(step) = membership_change::next_step(&current, target) else { return Ok(self.applied_index()) };
             let sent_at = Instant::now();
             match self.request_step(&step, &state).await? {
                 StepOutcome::Applied => {
@@ -95,8 +95,8 @@ impl Replica {
                         return Err(state.error_for(reason));
                     }
                 }
-                StepOutcome::Moved(present) if state.unresolved.is_some() => state.await_version = present,
-                StepOutcome::Moved(present) => return Err(state.moved(present)),
+                StepOutcome::Moved(current) if state.unresolved.is_some() => state.await_version = current,
+                StepOutcome::Moved(current) => return Err(state.moved(current)),
                 StepOutcome::Unknown => state.unresolved = Some(step),
             }
         }
@@ -106,25 +106,25 @@ impl Replica {
     /// everything that was in force before the call.
     async fn catch_up(&self, state: &ChangeState) -> Result<(), RequestError> {
         self.read_barrier(ReadMode::Index, state.deadline.duration_since(Instant::now())).await?;
-        match self.present_version() {
-            present if present < state.version => Err(state.moved(present)),
+        match self.current_version() {
+            current if current < state.version => Err(state.moved(current)),
             _ => Ok(()),
         }
     }
 
     /// Waits until no change is in progress, and returns the members that the next step starts from.
     async fn stable_members(&self, state: &mut ChangeState) -> Result<Arc<Membership>, RequestError> {
-        let present = self.await_members(state).await?;
-        if present.version > state.version {
-            let is_next = present.version == state.version + 1;
+        let current = self.await_members(state).await?;
+        if current.version > state.version {
+            let is_next = current.version == state.version + 1;
             match state.unresolved.take() {
-                Some(step) if present.same_members(&step) => state.version = present.version,
+                Some(step) if current.same_members(&step) => state.version = current.version,
                 // The step may have been applied, followed by other changes.
                 Some(_) if !is_next => return Err(state.unknown()),
-                _ => return Err(state.moved(present.version)),
+                _ => return Err(state.moved(current.version)),
             }
         }
-        Ok(present)
+        Ok(current)
     }
 
     /// Waits until no change is in progress here, and the membership has at least the awaited version.
@@ -147,25 +147,27 @@ impl Replica {
     async fn request_step(&self, step: &Membership, state: &ChangeState) -> Result<StepOutcome, RequestError> {
         let target = Arc::new(step.clone());
         let request = |id| Request::ChangeMembership { id, target: target.clone() };
-        let answer = match self.request_leader(state.deadline, self.attempt_timeout, Awaits::Entry, request).await {
-            Err(RequestError::Rejected(reason)) => Some(Answer::Rejected(reason)),
+        let response = match self.request_leader(state.deadline, self.attempt_timeout, Awaits::Entry, request).await {
+            Err(RequestError::Rejected(reason)) => Some(Response::Rejected(reason)),
             other => other?,
         };
-        Ok(match answer {
+        Ok(match response {
             // The members had changed before the entry was applied.
-            Some(Answer::Applied(Applied { reply, .. })) if reply == VOID_REPLY => StepOutcome::Moved(step.version + 1),
-            Some(Answer::Applied(_)) => StepOutcome::Applied,
-            Some(Answer::Rejected(Rejection::MembershipChanged { present, .. })) if present > step.version => {
-                StepOutcome::Moved(present)
+            Some(Response::Applied(Applied { reply, .. })) if reply == VOID_REPLY => {
+                StepOutcome::Moved(step.version + 1)
             }
-            Some(Answer::Rejected(reason)) if is_temporary(&reason) => StepOutcome::Retry(reason),
-            Some(Answer::Rejected(reason)) => return Err(state.error_for(reason)),
-            Some(Answer::Unknown) | None if Instant::now() < state.deadline => StepOutcome::Unknown,
+            Some(Response::Applied(_)) => StepOutcome::Applied,
+            Some(Response::Rejected(Rejection::MembershipChanged { current, .. })) if current > step.version => {
+                StepOutcome::Moved(current)
+            }
+            Some(Response::Rejected(reason)) if is_temporary(&reason) => StepOutcome::Retry(reason),
+            Some(Response::Rejected(reason)) => return Err(state.error_for(reason)),
+            Some(Response::Unknown) | None if Instant::now() < state.deadline => StepOutcome::Unknown,
             other => return Err(self.unexpected(other, state.since)),
         })
     }
 
-    fn present_version(&self) -> u64 {
+    fn current_version(&self) -> u64 {
         self.shared.status.borrow().engine.membership.version
     }
 
@@ -206,8 +208,8 @@ impl ChangeState {
         std::mem::replace(&mut self.pause, next)
     }
 
-    fn moved(&self, present: u64) -> RequestError {
-        Rejection::MembershipChanged { expected: self.version, present }.into()
+    fn moved(&self, current: u64) -> RequestError {
+        Rejection::MembershipChanged { expected: self.version, current }.into()
     }
 
     /// Returns the error for this rejection. A rejection covers only the last attempt: an unresolved step may have been
@@ -231,7 +233,7 @@ fn is_temporary(reason: &Rejection) -> bool {
             true
         }
         // The rejection came from a stale leader, whose membership is older than this node's.
-        MembershipChanged { expected: asked, present } => present < asked,
+        MembershipChanged { expected: asked, current } => current < asked,
         _ => false,
     }
 }
@@ -276,8 +278,8 @@ mod tests {
         }
     }
 
-    fn moved(asked: u64, present: u64) -> Rejection {
-        Rejection::MembershipChanged { expected: asked, present }
+    fn moved(asked: u64, current: u64) -> Rejection {
+        Rejection::MembershipChanged { expected: asked, current }
     }
 
     fn lags(behind: u64) -> Rejection {
@@ -334,8 +336,8 @@ mod tests {
             done = &mut change => panic!("{done:?}"),
         };
         let joint = Membership { outgoing: [1, 2, 3].map(NodeId).into(), ..target.clone() };
-        for (version, present) in [(1, joint), (2, target.clone())] {
-            harness.set_members(Membership { version, ..present }, true);
+        for (version, current) in [(1, joint), (2, target.clone())] {
+            harness.set_members(Membership { version, ..current }, true);
             harness.applied(id, b"");
             for _ in 0..20 {
                 tokio::task::yield_now().await;
@@ -359,13 +361,13 @@ mod tests {
     /// The entry is void, or another change has followed it.
     #[tokio::test]
     async fn a_concurrent_change_is_not_overwritten() {
-        for (reply, present, asked) in [(VOID_REPLY, members(1, &[1, 3], &[]), 0), (b"", members(2, &[1, 2], &[4]), 1)]
+        for (reply, current, asked) in [(VOID_REPLY, members(1, &[1, 3], &[]), 0), (b"", members(2, &[1, 2], &[4]), 1)]
         {
             let harness = Harness::new();
-            let version = present.version;
+            let version = current.version;
             let (done, ()) = tokio::join!(harness.change(members(0, &[1, 2, 3, 4], &[])), async {
                 let (id, _) = harness.next_change().await;
-                harness.set_members(present, false);
+                harness.set_members(current, false);
                 harness.applied(id, reply);
             });
             assert_eq!(done, Err(moved(asked, version).into()));
@@ -401,7 +403,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_members_show_the_outcome_of_a_step_whose_answer_was_lost() {
+    async fn the_members_show_the_outcome_of_a_step_whose_response_was_lost() {
         let harness = Harness::new();
         let (done, ()) = tokio::join!(harness.change(members(0, &[1, 2, 3, 4], &[])), async {
             let step = harness.ignore_next().await;
@@ -464,7 +466,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_step_without_an_answer_is_repeated_long_before_the_deadline() {
+    async fn a_step_without_a_response_is_repeated_long_before_the_deadline() {
         let harness = Harness::new();
         let (done, ()) = tokio::join!(harness.change(members(0, &[1, 2], &[])), async {
             let (_, lost) = harness.next_change().await;
@@ -501,7 +503,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_change_waits_for_silent_voters_only_as_long_as_a_restart_takes() {
         let harness = Harness::new();
-        let silent = || Rejection::NoLiveMajority { voters: 2, answering: 1 };
+        let silent = || Rejection::NoLiveMajority { voters: 2, responding: 1 };
         let (done, ()) = tokio::join!(harness.change(members(0, &[1, 2], &[])), async {
             harness.reject_next(silent()).await;
             harness.apply_next().await;
@@ -534,13 +536,13 @@ mod tests {
         let (done, ()) = tokio::join!(harness.change(members(4, &[1], &[])), async {
             let Request::Read { id, mode: ReadMode::Index } = harness.next_request().await else { panic!("a read") };
             harness.set_members(members(4, &[1, 2], &[]), false);
-            harness.answer(id, Answer::Ready(LogIndex(9)));
+            harness.respond(id, Response::Ready(LogIndex(9)));
             assert_eq!(*harness.apply_next().await, members(4, &[1], &[]));
         });
         assert!(done.is_ok(), "{done:?}");
         let (done, ()) = tokio::join!(harness.change(members(99, &[1, 2], &[])), async {
             let Request::Read { id, .. } = harness.next_request().await else { panic!("a read") };
-            harness.answer(id, Answer::Ready(LogIndex(9)));
+            harness.respond(id, Response::Ready(LogIndex(9)));
         });
         assert_eq!(done, Err(moved(99, 5).into()), "no node has that version");
     }

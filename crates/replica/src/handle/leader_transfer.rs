@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::driver::Request;
 use crate::handle::{RETRY_PAUSE, Replica, millis};
-use crate::pending::{Answer, Awaits};
+use crate::pending::{Awaits, Response};
 
 impl Replica {
     /// Transfers leadership to the most up-to-date other voter, so that the cluster need not wait for an election
@@ -42,18 +42,18 @@ impl Replica {
         };
         let request = |id| Request::TransferLeadership { id, to };
         loop {
-            let answer = tokio::select! {
+            let response = tokio::select! {
                 biased;
                 Ok(_) = role.wait_for(|role| is_done(role.leader)) => return Ok(()),
-                answer = self.request_leader(deadline, self.attempt_timeout, Awaits::Index, request) => answer?,
+                response = self.request_leader(deadline, self.attempt_timeout, Awaits::Index, request) => response?,
             };
-            match answer {
-                Some(Answer::Rejected(Rejection::NotReady | Rejection::Busy)) if Instant::now() < deadline => {
+            match response {
+                Some(Response::Rejected(Rejection::NotReady | Rejection::Busy)) if Instant::now() < deadline => {
                     self.pause(RETRY_PAUSE, deadline).await;
                 }
                 // The request was lost, or a third node was elected. Ask the current leader.
-                Some(Answer::Unknown) | None if Instant::now() < deadline => {}
-                Some(Answer::Unknown) | None => {
+                Some(Response::Unknown) | None if Instant::now() < deadline => {}
+                Some(Response::Unknown) | None => {
                     return Err(RequestError::Unknown { waited_ms: millis(since.elapsed()) });
                 }
                 other => return Err(self.unexpected(other, since)),
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_transfer_without_an_answer_has_an_unknown_outcome_and_without_a_leader_is_rejected() {
+    async fn a_transfer_without_a_response_has_an_unknown_outcome_and_without_a_leader_is_rejected() {
         let harness = Harness::new();
         let short = Duration::from_millis(20);
         let done = harness.replica.transfer_leadership(Some(NodeId(3)), short).await;

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::driver::Request;
 use crate::handle::{RETRY_PAUSE, Replica};
-use crate::pending::{Answer, Awaits};
+use crate::pending::{Awaits, Response};
 
 impl Replica {
     /// Returns this node's era once it has applied the request's entry.
@@ -17,8 +17,8 @@ impl Replica {
         let request = |id| Request::SwitchEngine { id, to };
         loop {
             let error = match self.request_leader(deadline, self.attempt_timeout, Awaits::Entry, request).await {
-                Ok(Some(Answer::Applied(applied))) if applied.reply == VOID_REPLY => Rejection::ChangePending.into(),
-                Ok(Some(Answer::Applied(_))) => return Ok(self.shared.read().engine.ballot.era()),
+                Ok(Some(Response::Applied(applied))) if applied.reply == VOID_REPLY => Rejection::ChangePending.into(),
+                Ok(Some(Response::Applied(_))) => return Ok(self.shared.read().engine.ballot.era()),
                 Ok(other) => self.unexpected(other, since),
                 Err(error) => error,
             };
@@ -55,8 +55,8 @@ mod tests {
     async fn a_switch_is_repeated_until_it_takes_effect() {
         let harness = Harness::new();
         let (switched, ()) = tokio::join!(harness.replica.switch_engine(NEXT, TEST_TIMEOUT), async {
-            harness.answer(next_switch(&harness).await, Answer::Rejected(Rejection::ChangePending));
-            harness.answer(next_switch(&harness).await, Answer::Unknown);
+            harness.respond(next_switch(&harness).await, Response::Rejected(Rejection::ChangePending));
+            harness.respond(next_switch(&harness).await, Response::Unknown);
             harness.applied(next_switch(&harness).await, VOID_REPLY);
             harness.applied(next_switch(&harness).await, b"");
         });
@@ -64,11 +64,11 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_rejection_after_an_unanswered_attempt_is_an_unknown_outcome() {
+    async fn a_rejection_after_an_outstanding_attempt_is_an_unknown_outcome() {
         let harness = Harness::new();
         let (switched, ()) = tokio::join!(harness.replica.switch_engine(NEXT, TEST_TIMEOUT), async {
-            harness.answer(next_switch(&harness).await, Answer::Unknown);
-            harness.answer(next_switch(&harness).await, Answer::Rejected(Rejection::NoQuorum { waited_ms: 1 }));
+            harness.respond(next_switch(&harness).await, Response::Unknown);
+            harness.respond(next_switch(&harness).await, Response::Rejected(Rejection::NoQuorum { waited_ms: 1 }));
         });
         assert!(matches!(switched, Err(RequestError::Unknown { .. })), "{switched:?}");
     }

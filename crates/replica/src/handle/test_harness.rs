@@ -16,7 +16,7 @@ use tokio::sync::{Mutex, mpsc, watch};
 use crate::driver::{Request, SharedStatus, StatusSnapshot};
 use crate::error::FatalError;
 use crate::handle::Replica;
-use crate::pending::{Answer, Pending};
+use crate::pending::{Pending, Response};
 
 /// No passing test waits this long.
 pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -103,9 +103,9 @@ impl Harness {
         self.replica.change_membership(Arc::new(target), TEST_TIMEOUT).await
     }
 
-    pub(crate) fn set_members(&self, present: Membership, is_changing: bool) {
+    pub(crate) fn set_members(&self, current: Membership, is_changing: bool) {
         self.replica.shared.status.send_modify(|status| {
-            (status.engine.membership, status.engine.is_changing) = (Arc::new(present), is_changing);
+            (status.engine.membership, status.engine.is_changing) = (Arc::new(current), is_changing);
             status.applied_index = status.applied_index.next();
         });
     }
@@ -116,15 +116,15 @@ impl Harness {
         shared.role.send_replace(role);
     }
 
-    pub(crate) fn answer(&self, id: RequestId, answer: Answer) {
-        self.replica.pending.answer([(id, answer)]);
+    pub(crate) fn respond(&self, id: RequestId, response: Response) {
+        self.replica.pending.respond([(id, response)]);
     }
 
     pub(crate) fn reject(&self, id: RequestId, reason: Rejection) {
-        self.answer(id, Answer::Rejected(reason));
+        self.respond(id, Response::Rejected(reason));
     }
 
     pub(crate) fn applied(&self, id: RequestId, reply: &'static [u8]) {
-        self.answer(id, Answer::Applied(Applied { index: LogIndex(1), reply: Bytes::from_static(reply) }));
+        self.respond(id, Response::Applied(Applied { index: LogIndex(1), reply: Bytes::from_static(reply) }));
     }
 }

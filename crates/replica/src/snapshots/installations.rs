@@ -50,13 +50,13 @@ impl Installations {
     }
 
     /// Returns the engine's input after the log was trimmed to `base`, for an installed or a local snapshot. Tables
-    /// without a membership predate any membership change, so `present()` supplies their membership.
-    pub fn trimmed<M>(&mut self, base: LogId, present: impl FnOnce() -> Arc<Membership>) -> Input<M> {
+    /// without a membership predate any membership change, so `current()` supplies their membership.
+    pub fn trimmed<M>(&mut self, base: LogId, current: impl FnOnce() -> Arc<Membership>) -> Input<M> {
         let is_next = self.waiting.front().is_some_and(|state| state.position == base);
         match is_next.then(|| self.waiting.pop_front()).flatten() {
             Some(AppliedState { log_time, membership, duplicates, .. }) => {
                 self.epoch += 1;
-                let membership = membership.unwrap_or_else(|| AppliedMembership::initial(present()));
+                let membership = membership.unwrap_or_else(|| AppliedMembership::initial(current()));
                 Input::SnapshotInstalled { base, log_time, membership, duplicates }
             }
             None => Input::Trimmed { base },

@@ -90,8 +90,8 @@ impl SnapshotWorker {
 
     /// Sends a job to the applier and waits for its result. Returns `None` if the applier has exited.
     fn ask_applier<A>(&self, job: impl FnOnce(Sender<A>) -> ApplierJob) -> Option<A> {
-        let (reply, answer) = std::sync::mpsc::channel();
+        let (reply, response) = std::sync::mpsc::channel();
         self.jobs.send(job(reply)).ok()?;
-        answer.recv().ok()
+        response.recv().ok()
     }
 }

@@ -206,7 +206,7 @@ impl<N: SnapshotStore + ?Sized> TransferManager<N> {
                 }
             }
             TransferOutcome::Silent => {
-                tracing::warn!(to = peer.0, index = index.0, "snapshot transfer failed: no answer")
+                tracing::warn!(to = peer.0, index = index.0, "snapshot transfer failed: no response")
             }
             TransferOutcome::Removed => {
                 tracing::warn!(to = peer.0, index = index.0, "snapshot transfer failed: it was removed")

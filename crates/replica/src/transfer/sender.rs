@@ -149,7 +149,7 @@ impl SnapshotSender {
                 self.expected_repeats.insert(self.next);
                 Some(TransferMessage::Offer { manifest: (*self.manifest).clone() })
             }
-            Phase::Streaming if self.has_room() && rate.is_free(now) => self.chunk(now, rate, store),
+            Phase::Streaming if self.has_capacity() && rate.is_free(now) => self.chunk(now, rate, store),
             Phase::Streaming => None,
         }
     }
@@ -188,13 +188,13 @@ impl SnapshotSender {
         let again = self.settings.offer_timeout;
         let due = match self.phase {
             Phase::Offering { offered_at } => offered_at.map_or(MonoTime::default(), |at| at + again),
-            Phase::Streaming if self.has_room() => rate.free_at().min(self.last_progress + again),
+            Phase::Streaming if self.has_capacity() => rate.free_at().min(self.last_progress + again),
             Phase::Streaming => self.last_progress + again,
         };
         due.min(self.last_active + self.settings.peer_timeout)
     }
 
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         self.next < self.bytes && self.next - self.confirmed < self.settings.window_bytes
     }
 }

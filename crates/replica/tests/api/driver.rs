@@ -63,14 +63,14 @@ async fn proposals_that_wait_for_the_disk_share_a_write() {
     log.writes.hold();
     let proposals = (0..50).map(|_| replica.propose(Bytes::from("x"), TEST_TIMEOUT));
     let all = futures_util::future::join_all(proposals);
-    let (answers, ()) = tokio::join!(all, async {
+    let (responses, ()) = tokio::join!(all, async {
         // Let all proposals reach the engine first.
         for _ in 0..100 {
             tokio::task::yield_now().await;
         }
         log.writes.release();
     });
-    assert!(answers.iter().all(Result::is_ok));
+    assert!(responses.iter().all(Result::is_ok));
     let writes = log.writes.begun();
     assert!(writes <= 3, "{writes} writes for 50 proposals");
 }
@@ -257,11 +257,11 @@ async fn requests_over_the_bound_are_rejected_at_once() {
     log.writes.hold();
     let proposals = (0..3).map(|_| replica.propose(Bytes::from("x"), TEST_TIMEOUT));
     let all = futures_util::future::join_all(proposals);
-    let (answers, ()) = tokio::join!(all, async {
+    let (responses, ()) = tokio::join!(all, async {
         tokio::task::yield_now().await;
         log.writes.release();
     });
-    let busy = answers.iter().filter(|answer| **answer == Err(RequestError::Rejected(Rejection::Busy))).count();
+    let busy = responses.iter().filter(|response| **response == Err(RequestError::Rejected(Rejection::Busy))).count();
     assert_eq!(busy, 1);
 }
 
@@ -303,9 +303,11 @@ async fn a_state_machine_may_apply_a_few_entries_at_a_time() {
     log.writes.hold();
     let proposals = (0..20).map(|_| replica.propose(Bytes::from("x"), TEST_TIMEOUT));
     let all = futures_util::future::join_all(proposals);
-    let (answers, ()) = tokio::join!(all, async { log.writes.release() });
-    let mut counts: Vec<u64> =
-        answers.into_iter().map(|answer| String::from_utf8_lossy(&answer.unwrap().reply).parse().unwrap()).collect();
+    let (responses, ()) = tokio::join!(all, async { log.writes.release() });
+    let mut counts: Vec<u64> = responses
+        .into_iter()
+        .map(|response| String::from_utf8_lossy(&response.unwrap().reply).parse().unwrap())
+        .collect();
     counts.sort_unstable();
     assert_eq!(counts, (1..=20).collect::<Vec<u64>>());
 }
@@ -384,7 +386,7 @@ async fn a_shutdown_does_not_wait_for_a_digest() {
 }
 
 #[tokio::test]
-async fn the_status_shows_how_long_the_disk_has_not_answered() {
+async fn the_status_shows_how_long_the_disk_has_not_responded() {
     let log = Arc::new(MemoryLog::default());
     let replica = start(&log, Counter::default(), 16);
     log.writes.hold();
@@ -449,7 +451,7 @@ async fn a_membership_change_is_in_force_when_it_returns() {
     assert!(status.engine.membership.same_members(&target) && !status.engine.is_changing);
     assert_eq!(status.engine.membership.version, 2, "the new node is a learner first");
     let stale = replica.change_membership(Arc::new(target), TEST_TIMEOUT).await;
-    assert_eq!(stale, Err(Rejection::MembershipChanged { expected: 0, present: 2 }.into()));
+    assert_eq!(stale, Err(Rejection::MembershipChanged { expected: 0, current: 2 }.into()));
 }
 
 #[tokio::test]

@@ -14,7 +14,7 @@ use memory::{MemorySnapshots, MemoryTables};
 use replica::{Parts, Replica, SnapshotSettings};
 
 /// A node with its stores.
-struct Node {
+struct RunningReplica {
     replica: Replica,
     log: Arc<MemoryLog>,
     tables: Arc<MemoryTables>,
@@ -22,7 +22,7 @@ struct Node {
     kv: KvReader,
 }
 
-fn start_on(id: u64, wire: PairedTransport, snapshots: SnapshotSettings) -> Node {
+fn start_on(id: u64, wire: PairedTransport, snapshots: SnapshotSettings) -> RunningReplica {
     let tables = Arc::new(MemoryTables::new());
     let store = Arc::new(GatedSnapshots::new(MemorySnapshots::new(tables.clone(), read_applied)));
     start_over(id, wire, snapshots, (Arc::default(), tables, store))
@@ -34,7 +34,7 @@ fn start_over(
     wire: PairedTransport,
     snapshots: SnapshotSettings,
     (log, tables, store): (Arc<MemoryLog>, Arc<MemoryTables>, Arc<GatedSnapshots>),
-) -> Node {
+) -> RunningReplica {
     let mut machine = KvMachine::open(tables.clone()).unwrap();
     // The tests decide what is durable, so the tables must not lag.
     machine.limit_unwritten_changes(0);
@@ -42,10 +42,10 @@ fn start_over(
     let config = config(NodeId(id), 1024, snapshots);
     let parts = Parts::new(log.clone(), Arc::new(wire), machine, store.clone());
     let replica = replica::start::<Solo>(config, parts).unwrap();
-    Node { replica, log, tables, store, kv }
+    RunningReplica { replica, log, tables, store, kv }
 }
 
-fn start(snapshots: SnapshotSettings) -> Node {
+fn start(snapshots: SnapshotSettings) -> RunningReplica {
     start_on(1, PairedTransport::pair().0, snapshots)
 }
 
@@ -53,15 +53,15 @@ fn without_tail() -> SnapshotSettings {
     SnapshotSettings { tail_entries: 0, ..SnapshotSettings::on_demand() }
 }
 
-impl Node {
+impl RunningReplica {
     async fn put(&self, count: u64) -> LogIndex {
         let puts = (0..count).map(|number| {
             let key = Data::from(format!("key {number}").into_bytes());
             let command = Command::Put { key, value: Data::from(vec![7; 100]), expect: Expect::Any };
             self.replica.propose(command.encode().unwrap(), TEST_TIMEOUT)
         });
-        let answers = join_all(puts).await;
-        answers.into_iter().map(|answer| answer.unwrap().index).max().unwrap()
+        let responses = join_all(puts).await;
+        responses.into_iter().map(|response| response.unwrap().index).max().unwrap()
     }
 
     fn base(&self) -> LogIndex {
@@ -158,13 +158,13 @@ async fn requests_during_a_snapshot_share_the_next_one() {
     });
     until("the first has begun", || node.store.takes.begun() == 1).await;
     assert_eq!(node.put(5).await, LogIndex(10));
-    let (answers, ()) = tokio::join!(join_all((0..20).map(|_| node.replica.snapshot())), async {
+    let (responses, ()) = tokio::join!(join_all((0..20).map(|_| node.replica.snapshot())), async {
         // All requests arrive before the first snapshot is done.
         assert_eq!(node.put(5).await, LogIndex(15));
         node.store.takes.release();
     });
     assert!(first.await.unwrap().is_ok());
-    assert!(answers.iter().all(|answer| *answer == Ok(LogIndex(15))), "{answers:?}");
+    assert!(responses.iter().all(|response| *response == Ok(LogIndex(15))), "{responses:?}");
     assert_eq!(node.store.takes.begun(), 2);
 }
 
@@ -193,7 +193,7 @@ async fn a_snapshot_from_a_peer_replaces_the_tables() {
     assert_eq!((other.put(5).await, source.put(5).await), (LogIndex(505), LogIndex(505)));
     // The ids of the requests differ, and so do the digests. The keys are the same.
     for key in ["key 4", "key 499"] {
-        let item = |node: &Node| node.kv.get(key.as_bytes()).unwrap();
+        let item = |node: &RunningReplica| node.kv.get(key.as_bytes()).unwrap();
         assert!(item(&other).is_some() && item(&other) == item(&source), "{key}");
     }
 }

@@ -129,7 +129,7 @@ fn after_a_transfer_the_log_from_there_is_kept_for_a_while() {
 }
 
 #[test]
-fn a_sender_without_answers_sends_one_window_and_fails() {
+fn a_sender_without_responses_sends_one_window_and_fails() {
     let store = UncheckedStore::default();
     let snapshot = store.keep(100, 10_000);
     let mut sender = SnapshotSender::new(NodeId(2), snapshot.clone(), settings(), AT_START);
@@ -182,7 +182,7 @@ fn offer(index: u64) -> TransferMessage {
 }
 
 #[test]
-fn an_offer_no_newer_than_the_tables_is_answered_with_the_applied_index() {
+fn an_offer_no_newer_than_the_tables_gets_the_applied_index() {
     let mut receiver = Receiver::new(100);
     let installed = TransferMessage::Installed { id: manifest(100, 100).id, index: LogIndex(100) };
     assert_eq!(receiver.on_message(AT_START, 1, offer(100)), [installed]);

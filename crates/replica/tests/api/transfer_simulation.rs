@@ -107,7 +107,7 @@ impl SnapshotStore for UncheckedStore {
             return Err(Failure("no free space").into());
         }
         let mut incoming = self.incoming.lock().unwrap();
-        if incoming.as_ref().is_none_or(|(present, _)| present.id != manifest.id) {
+        if incoming.as_ref().is_none_or(|(current, _)| current.id != manifest.id) {
             *incoming = Some((manifest.clone(), Vec::new()));
         }
         Ok(incoming.as_ref().unwrap().1.len() as u64)
@@ -150,7 +150,7 @@ pub struct Network {
     pub delay_ms_max: u64,
 }
 
-pub struct Node {
+pub struct TransferNode {
     pub store: Arc<UncheckedStore>,
     pub manager: TransferManager<UncheckedStore>,
     pub applied: LogIndex,
@@ -164,7 +164,7 @@ pub struct Simulation {
     pub takes: u64,
     network: Network,
     random: SeededRandom,
-    nodes: BTreeMap<NodeId, Node>,
+    nodes: BTreeMap<NodeId, TransferNode>,
     in_flight: BTreeMap<(MonoTime, u64), (NodeId, NodeId, TransferMessage)>,
     numbers: u64,
     requested: Vec<(NodeId, SendSnapshot)>,
@@ -182,7 +182,7 @@ impl Simulation {
         let node = |id| {
             let store = Arc::new(UncheckedStore::default());
             let manager = TransferManager::new(store.clone(), settings(), LogIndex::ZERO);
-            (NodeId(id), Node { store, manager, applied: LogIndex::ZERO })
+            (NodeId(id), TransferNode { store, manager, applied: LogIndex::ZERO })
         };
         Simulation {
             now,
@@ -200,7 +200,7 @@ impl Simulation {
         }
     }
 
-    pub fn node(&mut self, id: NodeId) -> &mut Node {
+    pub fn node(&mut self, id: NodeId) -> &mut TransferNode {
         self.nodes.get_mut(&id).unwrap()
     }
 

@@ -34,7 +34,7 @@ fn a_second_change_is_rejected_until_the_first_is_in_force() {
     node.sync();
     node.receive(2, accepted(b, &[(4, 4)], 0));
     node.change(4, target(0));
-    assert_eq!(node.rejections(), [Rejection::MembershipChanged { expected: 0, present: 1 }]);
+    assert_eq!(node.rejections(), [Rejection::MembershipChanged { expected: 0, current: 1 }]);
     node.change(5, target(1));
     assert_eq!((node.rejections(), node.last()), (vec![], 5));
 }

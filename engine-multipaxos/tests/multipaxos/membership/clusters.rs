@@ -12,9 +12,9 @@ fn cluster(founders: &Membership, count: u64) -> Cluster {
 /// Adds learners, makes them voters, and waits until the change is in force.
 fn replace(cluster: &mut Cluster, voting: &[u64]) {
     let leader = cluster.leader();
-    let present = cluster.voters_at(leader);
-    let newcomers: Vec<u64> = voting.iter().copied().filter(|id| !present.contains(id)).collect();
-    let first = cluster.change(leader, &present, &newcomers);
+    let current = cluster.voters_at(leader);
+    let newcomers: Vec<u64> = voting.iter().copied().filter(|id| !current.contains(id)).collect();
+    let first = cluster.change(leader, &current, &newcomers);
     cluster.run(40);
     let second = cluster.change(leader, voting, &[]);
     cluster.run(60);

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn is_changing(node: &Node) -> bool {
+fn is_changing(node: &PaxosNode) -> bool {
     node.engine.status().is_changing
 }
 
@@ -75,7 +75,7 @@ fn a_change_of_learners_does_not_end_the_wait_for_the_new_voters() {
 }
 
 /// Node 1 is elected, and inherits these changes in the first slots.
-fn heir_of(changes: &[(u64, Membership)]) -> (Node, Ballot) {
+fn heir_of(changes: &[(u64, Membership)]) -> (PaxosNode, Ballot) {
     let mut node = node_of(1, members(&[1, 2, 3], &[4, 5]), Disk::default());
     node.step(Input::Campaign);
     node.sync();

@@ -27,10 +27,10 @@ use crate::common::*;
 /// α.
 const WINDOW: u64 = 4;
 
-fn node_of(id: u64, founders: Membership, disk: Disk) -> Node {
+fn node_of(id: u64, founders: Membership, disk: Disk) -> PaxosNode {
     let mut settings = config(id);
     settings.options.set(&RECONFIGURATION_WINDOW, OptionValue::Number(WINDOW));
-    Node::on(settings, founders, disk)
+    PaxosNode::on(settings, founders, disk)
 }
 
 /// Every change has a window, and its no-ops and phase 1 begin once it is chosen.
@@ -41,22 +41,22 @@ fn as_in_the_textbook(settings: &mut EngineConfig) {
     }
 }
 
-fn textbook_node_of(id: u64, founders: Membership, disk: Disk) -> Node {
+fn textbook_node_of(id: u64, founders: Membership, disk: Disk) -> PaxosNode {
     let mut settings = config(id);
     as_in_the_textbook(&mut settings);
-    Node::on(settings, founders, disk)
+    PaxosNode::on(settings, founders, disk)
 }
 
 /// Node 1 of voters 1, 2 and 3 leads by the promises of 1 and 2. The learners 4, 5 and 6 have answered.
-fn leader() -> (Node, Ballot) {
+fn leader() -> (PaxosNode, Ballot) {
     lead(node_of(1, members(&[1, 2, 3], &[4, 5, 6]), Disk::default()))
 }
 
-fn textbook_leader() -> (Node, Ballot) {
+fn textbook_leader() -> (PaxosNode, Ballot) {
     lead(textbook_node_of(1, members(&[1, 2, 3], &[4, 5, 6]), Disk::default()))
 }
 
-fn lead(mut node: Node) -> (Node, Ballot) {
+fn lead(mut node: PaxosNode) -> (PaxosNode, Ballot) {
     let b = elect(&mut node);
     for learner in [4, 5, 6] {
         node.receive(learner, heartbeat_reply(b, 0, 0));
@@ -65,11 +65,11 @@ fn lead(mut node: Node) -> (Node, Ballot) {
 }
 
 /// As [`leader`], with a change to `target` that is chosen in slot 1.
-fn leader_with_change(target: Membership) -> (Node, Ballot) {
+fn leader_with_change(target: Membership) -> (PaxosNode, Ballot) {
     choose_change(leader(), target)
 }
 
-fn choose_change((mut node, b): (Node, Ballot), target: Membership) -> (Node, Ballot) {
+fn choose_change((mut node, b): (PaxosNode, Ballot), target: Membership) -> (PaxosNode, Ballot) {
     node.change(1, target);
     assert_eq!(node.rejected, []);
     node.sync();
@@ -80,7 +80,7 @@ fn choose_change((mut node, b): (Node, Ballot), target: Membership) -> (Node, Ba
 }
 
 /// Node 2 accepts all proposals until everything up to `slot` is chosen.
-fn choose_through(node: &mut Node, b: Ballot, slot: u64) {
+fn choose_through(node: &mut PaxosNode, b: Ballot, slot: u64) {
     while node.commit() < slot {
         let (first, before) = (node.commit() + 1, node.commit());
         node.sync();
@@ -90,11 +90,11 @@ fn choose_through(node: &mut Node, b: Ballot, slot: u64) {
     node.sync();
 }
 
-fn version(node: &Node) -> u64 {
+fn version(node: &PaxosNode) -> u64 {
     node.engine.status().membership.version
 }
 
-fn prepares(node: &mut Node) -> Vec<(u64, u64)> {
+fn prepares(node: &mut PaxosNode) -> Vec<(u64, u64)> {
     let sent = node.sent().into_iter().filter_map(|(to, message)| match message {
         Message::Prepare(prepare) => Some((to, prepare.from.0)),
         _ => None,
@@ -103,7 +103,7 @@ fn prepares(node: &mut Node) -> Vec<(u64, u64)> {
 }
 
 /// The leader has four open slots. The first replaces 1, 2 and 3 by 4, 5 and 6.
-fn leader_with_open_replacement() -> (Node, Ballot) {
+fn leader_with_open_replacement() -> (PaxosNode, Ballot) {
     let (mut node, b) = leader();
     node.change(1, members(&[4, 5, 6], &[]));
     for sequence in 2..=4 {
@@ -114,6 +114,6 @@ fn leader_with_open_replacement() -> (Node, Ballot) {
     (node, b)
 }
 
-fn read(node: &mut Node, sequence: u64, mode: ReadMode) {
+fn read(node: &mut PaxosNode, sequence: u64, mode: ReadMode) {
     node.step(Input::Read { id: request(1, sequence), mode });
 }

@@ -3,10 +3,10 @@
 use super::*;
 
 #[test]
-fn a_removed_peer_stays_connected_until_it_knows_of_its_removal_or_does_not_answer() {
+fn a_removed_peer_stays_connected_until_it_knows_of_its_removal_or_does_not_respond() {
     let (mut node, b) = leader_with_change(members(&[1, 2], &[4]));
     let connected_peers =
-        |node: &Node| -> Vec<u64> { node.connected_peers.members.keys().map(|node| node.0).collect() };
+        |node: &PaxosNode| -> Vec<u64> { node.connected_peers.members.keys().map(|node| node.0).collect() };
     assert_eq!(connected_peers(&node), [1, 2, 3, 4, 5, 6], "3, 5 and 6 until the change is in force");
     node.receive(2, accepted(b, &[(2, 3)], 1));
     node.sync();
@@ -28,7 +28,7 @@ fn a_removed_peer_that_returns_starts_without_progress() {
     let (mut node, b) = leader_with_change(members(&[1, 2], &[]));
     choose_through(&mut node, b, 4);
     node.receive(3, heartbeat_reply(b, 0, 3));
-    let progress = |node: &Node| node.engine.status().progress.get(&NodeId(3)).copied();
+    let progress = |node: &PaxosNode| node.engine.status().progress.get(&NodeId(3)).copied();
     assert_eq!((version(&node), progress(&node)), (1, Some(LogIndex(3))), "it does not know of its removal yet");
     let mut renewed = Membership { version: 1, ..members(&[1, 2], &[3]) };
     renewed.members.get_mut(&NodeId(3)).unwrap().store = consensus_api::StoreId(33);

@@ -32,7 +32,7 @@ fn a_lease_is_counted_by_the_configuration_of_the_next_slot() {
     let mut settings = config(1);
     settings.options.set(&RECONFIGURATION_WINDOW, OptionValue::Number(WINDOW));
     settings.timing.lease = Some(LeaseTiming { clock_drift_ppm: 10_000 });
-    let mut node = Node::on(settings, members(&[1, 2, 3], &[4, 5]), Disk::default());
+    let mut node = PaxosNode::on(settings, members(&[1, 2, 3], &[4, 5]), Disk::default());
     let b = elect(&mut node);
     for learner in [4, 5] {
         node.receive(learner, heartbeat_reply(b, 0, 0));
@@ -64,7 +64,7 @@ fn a_follower_with_a_grant_to_an_earlier_leader_promises_no_slots_until_it_expir
     let mut settings = config(4);
     settings.options.set(&RECONFIGURATION_WINDOW, OptionValue::Number(WINDOW));
     settings.timing.lease = Some(LeaseTiming { clock_drift_ppm: 10_000 });
-    let mut node = Node::on(settings, members(&[1, 2, 3], &[4, 5, 6]), Disk::default());
+    let mut node = PaxosNode::on(settings, members(&[1, 2, 3], &[4, 5, 6]), Disk::default());
     node.receive(1, heartbeat(ballot(1, 1), 0, 1));
     node.advance_clock(50);
     node.receive(2, heartbeat(ballot(2, 2), 0, 1));
@@ -84,12 +84,12 @@ fn a_grant_to_an_earlier_leader_outlasts_a_restart() {
     let mut settings = config(4);
     settings.options.set(&RECONFIGURATION_WINDOW, OptionValue::Number(WINDOW));
     settings.timing.lease = Some(LeaseTiming { clock_drift_ppm: 10_000 });
-    let mut node = Node::on(settings, members(&[1, 2, 3], &[4, 5, 6]), Disk::default());
+    let mut node = PaxosNode::on(settings, members(&[1, 2, 3], &[4, 5, 6]), Disk::default());
     node.receive(1, heartbeat(ballot(1, 1), 0, 1));
     node.receive(2, heartbeat(ballot(2, 2), 0, 1));
     node.sync();
     node.restart(0);
-    let promises = |node: &mut Node, after_ms| {
+    let promises = |node: &mut PaxosNode, after_ms| {
         node.advance_clock(after_ms);
         node.receive(2, prepare(ballot(2, 2), 5));
         node.sent().iter().any(|(_, message)| matches!(message, Message::Promise(_)))

@@ -29,7 +29,7 @@ fn a_node_with_another_disk_gives_a_lagging_candidate_the_chosen_values_and_no_p
     let log = vec![config_at(1, 1, 2, 1, members(&[1, 2], &[]))];
     let mut settings = config(3);
     settings.store = Some(StoreId(99));
-    let mut node = Node::on(settings, members(&[1, 2, 3], &[]), Disk::of(log.clone(), ballot(1, 2), 1));
+    let mut node = PaxosNode::on(settings, members(&[1, 2, 3], &[]), Disk::of(log.clone(), ballot(1, 2), 1));
     node.sent();
     node.receive(1, prepare(ballot(9, 1), 1));
     node.sync();
@@ -44,7 +44,7 @@ fn a_node_with_another_disk_follows_no_leader_that_lags_behind_it() {
     let log = vec![config_at(1, 1, 2, 1, members(&[1, 2], &[]))];
     let (mut settings, leader) = (config(3), ballot(1, 2));
     settings.store = Some(StoreId(99));
-    let mut node = Node::on(settings, members(&[1, 2, 3], &[]), Disk::of(log.clone(), leader, 1));
+    let mut node = PaxosNode::on(settings, members(&[1, 2, 3], &[]), Disk::of(log.clone(), leader, 1));
     node.sent();
     for message in [heartbeat(leader, 0, 1), accept(leader, vec![entry(2, 1, 2)], 0)] {
         node.receive(2, message);
@@ -92,7 +92,7 @@ fn a_learner_without_a_leader_asks_for_chosen_values_and_may_become_a_voter() {
 
 /// Node 1 of voters 1, 2 and 3, which knows of a change that leaves only itself, and the slots until that is in force. Node 2 has
 /// chosen them in 1.2.
-fn last_voter() -> (Node, Vec<consensus_api::SharedEntry>) {
+fn last_voter() -> (PaxosNode, Vec<consensus_api::SharedEntry>) {
     let log = vec![config_at(1, 1, 2, 1, members(&[1], &[])), entry(2, 1, 2), entry(3, 1, 2), entry(4, 1, 2)];
     let mut node = node_of(1, members(&[1, 2, 3], &[]), Disk::default());
     node.receive(2, accept(ballot(1, 2), log[..1].to_vec(), 1));

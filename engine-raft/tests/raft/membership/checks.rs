@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn a_change_is_rejected_until_the_leader_has_committed_an_entry_of_its_term() {
-    let mut node = Node::on(config(2), voters(&[1, 2, 3, 4]), disk(&[1], ballot(1, 0), 1));
+    let mut node = RaftNode::on(config(2), voters(&[1, 2, 3, 4]), disk(&[1], ballot(1, 0), 1));
     node.step(Input::Campaign);
     node.sync();
     [3, 4].into_iter().for_each(|peer| node.receive(peer, vote(2, 2, true)));
@@ -65,7 +65,7 @@ fn a_second_change_is_rejected_while_one_is_pending() {
 fn a_change_of_an_outdated_configuration_is_rejected() {
     let mut node = leader_of(&[1, 2, 3], &[4]);
     node.change(2, members(0, &[1, 2, 3, 4], &[]));
-    assert_eq!(node.rejections(), [Rejection::MembershipChanged { expected: 0, present: 1 }]);
+    assert_eq!(node.rejections(), [Rejection::MembershipChanged { expected: 0, current: 1 }]);
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn a_learner_becomes_a_voter_only_if_it_is_active_and_does_not_lag() {
 }
 
 #[test]
-fn a_learner_that_has_never_answered_does_not_become_a_voter() {
+fn a_learner_that_has_never_responded_does_not_become_a_voter() {
     let mut node = leader_of(&[1, 2, 3], &[]);
     node.change(2, members(1, &[1, 2, 3], &[4]));
     node.sync();
@@ -121,7 +121,7 @@ fn a_learner_that_has_never_answered_does_not_become_a_voter() {
 #[test]
 fn an_inactive_learner_does_not_become_a_voter_even_if_it_has_the_whole_log() {
     let mut node = leader_of(&[1, 2, 3], &[4]);
-    only_these_answer(&mut node, &[2, 3]);
+    only_these_respond(&mut node, &[2, 3]);
     node.change(2, members(1, &[1, 2, 3, 4], &[]));
     assert_eq!(node.rejections(), [Rejection::LearnerLags { node: NodeId(4), behind: 0 }]);
     node.receive(4, heartbeat_reply(1, 1, 1));
@@ -132,17 +132,17 @@ fn an_inactive_learner_does_not_become_a_voter_even_if_it_has_the_whole_log() {
 #[test]
 fn a_change_to_voters_without_an_active_majority_is_rejected() {
     let mut node = leader_of(&[1, 2, 3, 4], &[]);
-    only_these_answer(&mut node, &[2, 3]);
+    only_these_respond(&mut node, &[2, 3]);
     node.change(2, members(1, &[1, 4], &[]));
     assert_eq!(
         node.rejections(),
-        [Rejection::NoLiveMajority { voters: 2, answering: 1 }],
+        [Rejection::NoLiveMajority { voters: 2, responding: 1 }],
         "the leader counts as active"
     );
     node.change(3, members(1, &[3, 4], &[1]));
     assert_eq!(
         node.rejections(),
-        [Rejection::NoLiveMajority { voters: 2, answering: 1 }],
+        [Rejection::NoLiveMajority { voters: 2, responding: 1 }],
         "the leader will be no voter"
     );
     assert_eq!(node.last(), 2, "no change has begun");
@@ -153,7 +153,7 @@ fn a_change_to_voters_without_an_active_majority_is_rejected() {
 #[test]
 fn learners_may_change_without_an_active_majority() {
     let mut node = leader_of(&[1, 2, 3], &[4]);
-    only_these_answer(&mut node, &[2]);
+    only_these_respond(&mut node, &[2]);
     node.change(2, members(1, &[1, 2, 3], &[4, 5]));
     assert_eq!((node.rejections(), node.last()), (vec![], 3));
 }
@@ -179,5 +179,5 @@ fn a_follower_forwards_a_change_and_returns_its_rejection() {
     cluster.change(2, 1, members(0, &[1, 2, 3], &[4]));
     assert_eq!(cluster.members(3), members(1, &[1, 2, 3], &[4]));
     cluster.change(4, 1, members(0, &[1], &[]));
-    assert_eq!(cluster.node(4).rejections(), [Rejection::MembershipChanged { expected: 0, present: 1 }]);
+    assert_eq!(cluster.node(4).rejections(), [Rejection::MembershipChanged { expected: 0, current: 1 }]);
 }

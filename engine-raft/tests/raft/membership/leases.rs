@@ -10,7 +10,7 @@ fn a_membership_change_recounts_the_lease() {
     node.tick(10);
     let round = last_read_round(&mut node);
     node.receive(3, granting_reply(1, 1, round, 100));
-    let is_served = |node: &mut Node, sequence| {
+    let is_served = |node: &mut RaftNode, sequence| {
         node.step(Input::Read { id: request(1, sequence), mode: ReadMode::Lease });
         node.reads_ready.iter().any(|ready| ready.id == request(1, sequence))
     };
@@ -22,7 +22,7 @@ fn a_membership_change_recounts_the_lease() {
 }
 
 #[test]
-fn a_new_voter_has_an_election_timeout_to_answer() {
+fn a_new_voter_has_an_election_timeout_to_respond() {
     let mut node = leader_of(&[1], &[2]);
     node.tick(300);
     acknowledge(&mut node, 2, &[2]);

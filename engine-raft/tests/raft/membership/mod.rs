@@ -17,12 +17,12 @@ use consensus_api::{
 use engine_raft::message::{AppendOutcome, AppendReply, Conflict, Message};
 
 /// Node 1 leads these voters and learners in term 1. Their configuration is committed at 2, and all of them have it.
-fn leader_of(voting: &[u64], learning: &[u64]) -> Node {
+fn leader_of(voting: &[u64], learning: &[u64]) -> RaftNode {
     leader_with(config(1), voting, learning)
 }
 
-fn leader_with(config: consensus_api::EngineConfig, voting: &[u64], learning: &[u64]) -> Node {
-    let mut node = Node::on(config, voters(voting), Disk::default());
+fn leader_with(config: consensus_api::EngineConfig, voting: &[u64], learning: &[u64]) -> RaftNode {
+    let mut node = RaftNode::on(config, voters(voting), Disk::default());
     node.step(Input::Campaign);
     node.sync();
     let others = || voting.iter().chain(learning).filter(|id| **id != 1);
@@ -38,7 +38,7 @@ fn leader_with(config: consensus_api::EngineConfig, voting: &[u64], learning: &[
     node
 }
 
-fn acknowledge(node: &mut Node, through: u64, by: &[u64]) {
+fn acknowledge(node: &mut RaftNode, through: u64, by: &[u64]) {
     by.iter().for_each(|peer| node.receive(*peer, matched(1, 1, through)));
 }
 
@@ -47,7 +47,7 @@ fn ids<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> Vec<u64> {
 }
 
 /// The payloads of the entries sent to this peer.
-fn sent_payloads(node: &mut Node, peer: u64) -> Vec<Payload> {
+fn sent_payloads(node: &mut RaftNode, peer: u64) -> Vec<Payload> {
     let appends = node.sent_to(peer).into_iter().filter_map(|message| match message {
         Message::Append(append) => Some(append.entries.to_vec()),
         _ => None,
@@ -56,7 +56,7 @@ fn sent_payloads(node: &mut Node, peer: u64) -> Vec<Payload> {
 }
 
 /// Lets an election timeout pass in which only these peers answer.
-fn only_these_answer(node: &mut Node, peers: &[u64]) {
+fn only_these_respond(node: &mut RaftNode, peers: &[u64]) {
     for _ in 0..10 {
         node.tick(10);
         acknowledge(node, 1, peers);
@@ -64,7 +64,7 @@ fn only_these_answer(node: &mut Node, peers: &[u64]) {
 }
 
 /// A leader of 1, 2 and 3 that has removed 3. The change is committed by 1 and 2.
-fn leader_that_removed_3() -> Node {
+fn leader_that_removed_3() -> RaftNode {
     let mut node = leader_of(&[1, 2, 3], &[]);
     node.change(2, members(1, &[1, 2], &[]));
     node.sync();

@@ -32,7 +32,7 @@ fn a_removed_peer_is_dropped_once_it_knows_of_its_removal() {
 }
 
 #[test]
-fn a_removed_peer_that_does_not_answer_is_dropped_after_two_election_timeouts() {
+fn a_removed_peer_that_does_not_respond_is_dropped_after_two_election_timeouts() {
     let mut node = leader_that_removed_3();
     let mut pass = |millis: u64| {
         for _ in 0..millis / 10 {
@@ -50,7 +50,7 @@ fn a_removed_peer_gets_no_snapshot() {
     let mut node = leader_that_removed_3();
     node.apply();
     node.trim(log_id(3, 1, 1));
-    let conflict_at = |node: &mut Node, prev: LogIndex| {
+    let conflict_at = |node: &mut RaftNode, prev: LogIndex| {
         let conflict = Conflict { prev, x_term: None, x_index: LogIndex::ZERO, x_len: LogIndex(1) };
         let reply = AppendReply { ballot: ballot(1, 1), outcome: AppendOutcome::Conflict(conflict) };
         node.receive(3, Message::AppendReply(reply));
@@ -116,13 +116,13 @@ fn a_learner_that_returns_gets_entries_although_no_others_follow() {
 }
 
 #[test]
-fn an_answer_from_before_a_change_does_not_count_for_a_new_disk() {
+fn a_response_from_before_a_change_does_not_count_for_a_new_disk() {
     let mut node = leader_that_removed_3();
     let mut target = members(2, &[1, 2], &[3]);
     target.members.insert(NodeId(3), Member { address: "node-3:1".into(), store: StoreId(33), priority: 0 });
     node.engine.step(node.now, Input::ChangeMembership { id: request(1, 3), target: Arc::new(target) });
-    for answer in [matched(1, 1, 2), heartbeat_reply(1, 1, 1)] {
-        node.engine.step(node.now, message_from(3, answer));
+    for response in [matched(1, 1, 2), heartbeat_reply(1, 1, 1)] {
+        node.engine.step(node.now, message_from(3, response));
     }
     node.take();
     assert_eq!(node.engine.status().progress[&NodeId(3)], LogIndex::ZERO, "the new disk was not sent anything yet");
@@ -132,7 +132,7 @@ fn an_answer_from_before_a_change_does_not_count_for_a_new_disk() {
 
 #[test]
 fn a_node_with_an_empty_log_ignores_acknowledgements_of_an_earlier_disk() {
-    let mut node = Node::blank(3);
+    let mut node = RaftNode::blank(3);
     node.receive(1, heartbeat(1, 1, 7, 7, 1));
     node.sync();
     assert_eq!((node.sent(), node.commit()), (vec![(1, heartbeat_reply(1, 1, 1))], 0));
@@ -143,6 +143,6 @@ fn a_node_with_an_empty_log_ignores_acknowledgements_of_an_earlier_disk() {
 #[test]
 #[should_panic(expected = "7 was acknowledged, but the log ends at 1")]
 fn a_node_that_has_lost_acknowledged_entries_panics() {
-    let mut node = Node::with_disk(3, disk(&[1], ballot(1, 0), 0));
+    let mut node = RaftNode::with_disk(3, disk(&[1], ballot(1, 0), 0));
     node.receive(1, heartbeat(1, 1, 7, 7, 1));
 }

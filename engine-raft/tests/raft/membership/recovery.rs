@@ -39,7 +39,7 @@ fn recovery_activates_the_last_configuration_of_the_log() {
     disk.entries.insert(LogIndex(4), config_entry(4, 1, 9, members(2, &[1, 2], &[3])));
     disk.applied = LogIndex(3);
     disk.commit = LogIndex(3);
-    let mut node = Node::with_disk(1, disk);
+    let mut node = RaftNode::with_disk(1, disk);
     assert_eq!((node.membership(), node.engine.status().is_changing), (members(2, &[1, 2], &[3]), true));
     node.receive(2, append(2, 2, log_id(3, 1, 9), vec![entry(4, 2, 2)], 3));
     assert_eq!(node.membership(), members(1, &[1, 2], &[]), "the committed configuration");
@@ -59,7 +59,7 @@ fn a_snapshot_replaces_an_uncommitted_configuration() {
     let mut disk = disk(&[1], ballot(1, 0), 1);
     disk.entries.insert(LogIndex(2), config_entry(2, 1, 1, members(1, &[1, 2], &[])));
     disk.entries.insert(LogIndex(3), entry(3, 1, 1));
-    let mut node = Node::with_disk(1, disk);
+    let mut node = RaftNode::with_disk(1, disk);
     assert_eq!(node.membership().voters.len(), 2);
     let mut committed = AppliedMembership::initial(Arc::new(voters(&[1, 2, 3])));
     assert!(committed.apply(LogIndex(2), &Arc::new(members(1, &[1, 2, 3], &[4]))));
@@ -76,7 +76,7 @@ fn a_snapshot_replaces_an_uncommitted_configuration() {
 fn a_snapshot_keeps_the_configurations_after_it() {
     let mut disk = disk(&[1, 1], ballot(1, 0), 1);
     disk.entries.insert(LogIndex(3), config_entry(3, 1, 1, members(1, &[1, 2], &[])));
-    let mut node = Node::with_disk(1, disk);
+    let mut node = RaftNode::with_disk(1, disk);
     node.install(log_id(2, 1, 9), initial_members(&[1, 2, 3]));
     assert_eq!((node.last(), node.membership().voters.len()), (3, 2));
 }

@@ -49,7 +49,7 @@ fn a_joint_configuration_elects_a_leader_by_both_majorities() {
     joint.outgoing = voters(&[1, 2, 3]).voters;
     let mut disk = disk(&[1], ballot(1, 0), 1);
     disk.entries.insert(LogIndex(2), config_entry(2, 1, 9, joint));
-    let mut node = Node::with_disk(1, disk);
+    let mut node = RaftNode::with_disk(1, disk);
     node.step(Input::Campaign);
     node.sync();
     assert_eq!(node.sent().iter().map(|(to, _)| *to).collect::<Vec<_>>(), [2, 3, 4, 5]);
@@ -66,7 +66,7 @@ fn a_new_leader_completes_a_joint_configuration_once_its_no_op_is_committed() {
     joint.outgoing = voters(&[1, 2, 3]).voters;
     let mut disk = disk(&[1], ballot(1, 0), 2);
     disk.entries.insert(LogIndex(2), config_entry(2, 1, 9, joint));
-    let mut node = Node::with_disk(1, disk);
+    let mut node = RaftNode::with_disk(1, disk);
     node.step(Input::Campaign);
     node.sync();
     [2, 4].into_iter().for_each(|peer| node.receive(peer, vote(2, 1, true)));
@@ -125,7 +125,7 @@ fn a_leader_of_two_removes_the_other_without_its_acknowledgement() {
 
 #[test]
 fn the_last_voter_does_not_replace_a_working_leader_that_was_removed() {
-    let mut node = Node::on(config(1), voters(&[1, 2]), Disk::default());
+    let mut node = RaftNode::on(config(1), voters(&[1, 2]), Disk::default());
     let leaving = config_entry(1, 1, 2, members(1, &[1], &[]));
     node.receive(2, append(1, 2, log_start(), vec![leaving], 0));
     node.sync();
@@ -143,7 +143,7 @@ fn the_last_voter_does_not_replace_a_working_leader_that_was_removed() {
 fn the_last_voter_keeps_its_lease_grant_to_a_removed_leader_after_a_restart() {
     let mut settings = config(1);
     settings.timing.lease = Some(LeaseTiming::default());
-    let mut node = Node::on(settings, voters(&[1, 2]), Disk::default());
+    let mut node = RaftNode::on(settings, voters(&[1, 2]), Disk::default());
     node.receive(2, heartbeat(1, 2, 0, 0, 1));
     node.receive(2, append(1, 2, log_start(), vec![config_entry(1, 1, 2, members(1, &[1], &[]))], 1));
     node.sync();

@@ -104,7 +104,7 @@ fn an_engine_without_limits_is_found() {
 }
 
 #[test]
-fn an_engine_that_does_not_answer_clients_is_found() {
+fn an_engine_that_does_not_respond_to_clients_is_found() {
     is_found(leader_failure::the_cluster_handles_a_leader_crash::<Faulty<DROPS_REJECTIONS>>);
 }
 

@@ -2,7 +2,7 @@
 
 use consensus_api::{Ballot, Data, Engine, Input, LogId, LogIndex, NodeId};
 use engine_core::EngineMessage;
-use testkit::node::{Disk, Node, ballot, entry, request};
+use testkit::node::{Disk, ProtocolNode, ballot, entry, request};
 
 use crate::{LogState, Message, OmniPaxosProtocol, Suffix};
 
@@ -11,8 +11,8 @@ const EMPTY: LogState = LogState { accepted: Ballot::ZERO, last: LogIndex::ZERO,
 const PROMISE: Message = Message::Promise { ballot: BALLOT, log: EMPTY, suffix: None };
 
 /// Returns node 1 as leader, with an undecided entry of an earlier leader. Its no-op at index 2 is not durable yet.
-fn leader() -> Node<OmniPaxosProtocol> {
-    let mut node = Node::with_disk(1, Disk::of([entry(1, 1, 3)], ballot(1, 3), 0));
+fn leader() -> ProtocolNode<OmniPaxosProtocol> {
+    let mut node = ProtocolNode::with_disk(1, Disk::of([entry(1, 1, 3)], ballot(1, 3), 0));
     node.step(Input::Campaign);
     node.sync();
     node.receive(2, PROMISE);
@@ -51,7 +51,8 @@ fn an_entry_after_a_repeated_promise_is_sent_in_the_new_session() {
 
 #[test]
 fn a_late_accept_sync_removes_no_acknowledged_entry() {
-    let mut node = Node::<OmniPaxosProtocol>::with_disk(2, Disk::of([entry(1, 2, 1), entry(2, 2, 1)], BALLOT, 0));
+    let mut node =
+        ProtocolNode::<OmniPaxosProtocol>::with_disk(2, Disk::of([entry(1, 2, 1), entry(2, 2, 1)], BALLOT, 0));
     node.receive(1, Message::Prepare { ballot: BALLOT, log: EMPTY });
     for (sent, kept) in [(1, 2), (3, 3)] {
         let suffix = Suffix { prev: LogId::default(), entries: (1..=sent).map(|index| entry(index, 2, 1)).collect() };

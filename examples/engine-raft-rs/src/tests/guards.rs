@@ -1,7 +1,7 @@
 //! Rare cases in which the library alone would go wrong.
 
 use consensus_api::{Data, Entries, Input, ReadMode, Role};
-use testkit::node::{Disk, Node, ballot, config, config_entry, entry, members, request, voters};
+use testkit::node::{Disk, ProtocolNode, ballot, config, config_entry, entry, members, request, voters};
 
 use crate::{Kind, Message, RaftRsProtocol};
 
@@ -23,8 +23,8 @@ fn message(kind: Kind, index: u64, log_term: u64) -> Message {
 }
 
 /// Returns node 1 as the leader of two nodes, with its no-op on disk.
-fn leader() -> Node<RaftRsProtocol> {
-    let mut node = Node::on(config(1), voters(&[1, 2]), Disk::default());
+fn leader() -> ProtocolNode<RaftRsProtocol> {
+    let mut node = ProtocolNode::on(config(1), voters(&[1, 2]), Disk::default());
     node.step(Input::Campaign);
     node.sync();
     node.receive(2, message(Kind::VoteResponse, 0, 0));
@@ -57,13 +57,13 @@ fn a_removed_leader_serves_no_read_beside_the_last_voter() {
 fn the_members_are_at_most_one_change_behind_after_the_commit_index_is_lost() {
     let (first, second) = (members(1, &[1, 2, 3, 4], &[]), members(2, &[1, 2, 3, 4, 5], &[]));
     let log = [config_entry(1, 1, 2, first.clone()), config_entry(2, 1, 2, second)];
-    let node = Node::<RaftRsProtocol>::with_disk(1, Disk::of(log, ballot(1, 2), 0));
+    let node = ProtocolNode::<RaftRsProtocol>::with_disk(1, Disk::of(log, ballot(1, 2), 0));
     assert_eq!(node.membership(), first);
 }
 
 #[test]
 fn a_blank_node_rejects_entries_after_the_base_of_a_restored_log() {
-    let mut node = Node::<RaftRsProtocol>::blank(2);
+    let mut node = ProtocolNode::<RaftRsProtocol>::blank(2);
     node.receive(1, Message { entries: vec![entry(8, 1, 1)].into(), ..message(Kind::Append, 7, 0) });
     node.sync();
     assert!(matches!(node.sent_to(1)[..], [Message { kind: Kind::AppendResponse, reject: true, .. }]));

@@ -50,7 +50,7 @@ impl Registry {
 
     /// Waits for the next change.
     async fn change(&mut self) -> Result<(), ClientError> {
-        let ended = || ClientError::NoAnswer { reason: "the watch has ended".to_owned() };
+        let ended = || ClientError::NoResponse { reason: "the watch has ended".to_owned() };
         let change = self.watch.next().await.ok_or_else(ended)??;
         match change.item {
             Some(item) => self.instances.insert(change.key.0, item.value.0),

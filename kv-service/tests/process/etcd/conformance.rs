@@ -35,13 +35,13 @@ async fn compare_with_etcd(engine: &'static str, seeds: u64) {
     cluster.assert_same_tables().await;
 }
 
-async fn random_requests_get_the_answers_of_etcd(engine: &'static str) {
+async fn random_requests_get_the_responses_of_etcd(engine: &'static str) {
     compare_with_etcd(engine, 6).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes minutes: make test-etcd"]
-async fn many_random_requests_get_the_answers_of_etcd() {
+async fn many_random_requests_get_the_responses_of_etcd() {
     for engine in ["raft", "paxos", "quepaxa"] {
         compare_with_etcd(engine, 40).await;
     }
@@ -72,4 +72,4 @@ with_each_engine!(
     except_quepaxa: [recorded_cases_pass_through_a_leader],
 );
 with_prerequisites!(needs_etcd, once: [recorded_cases_hold_for_etcd]);
-with_prerequisites!(needs_etcd_and_python, each_engine: [random_requests_get_the_answers_of_etcd]);
+with_prerequisites!(needs_etcd_and_python, each_engine: [random_requests_get_the_responses_of_etcd]);

@@ -35,12 +35,12 @@ pub fn attach(id: u64, key: &str) -> Value {
 
 /// -1 if the lease has ended.
 pub async fn remaining_s(node: Endpoint, id: u64) -> f64 {
-    let answer = wait_for("the node has a leader", async || {
-        Some(node.post("/v3/lease/timetolive", &json!({"ID": id}))).filter(|answer| answer.status != 503)
+    let response = wait_for("the node has a leader", async || {
+        Some(node.post("/v3/lease/timetolive", &json!({"ID": id}))).filter(|response| response.status != 503)
     });
-    let answer = answer.await;
-    assert_eq!(answer.status, 200);
-    answer.json()["TTL"].as_str().map_or(0.0, |text| text.parse().unwrap())
+    let response = response.await;
+    assert_eq!(response.status, 200);
+    response.json()["TTL"].as_str().map_or(0.0, |text| text.parse().unwrap())
 }
 
 pub async fn wait_for_key(node: Endpoint, key: &str, exists: bool) {
@@ -187,10 +187,10 @@ async fn a_user_needs_roles_on_all_keys_of_a_lease(engine: &'static str) {
     let (ada, writer) = (cluster.add_user(&root, "ada", "read,write a/"), cluster.add_user(&root, "bob", "write ''"));
     let allows = |id, token: &str, path: &str, body: &Value| {
         let (address, token) = (cluster.etcd(id).address(), format!("Bearer {token}"));
-        let answer = ask(&address, "POST", &format!("/v3/{path}"), &[("Authorization", &token)], &body.to_string());
-        let answer = answer.body();
-        assert_ne!(answer.contains("header"), answer.contains("permission denied"), "{path}: {answer}");
-        answer.contains(if path == "lease/keepalive" { "TTL" } else { "header" })
+        let response = ask(&address, "POST", &format!("/v3/{path}"), &[("Authorization", &token)], &body.to_string());
+        let response = response.body();
+        assert_ne!(response.contains("header"), response.contains("permission denied"), "{path}: {response}");
+        response.contains(if path == "lease/keepalive" { "TTL" } else { "header" })
     };
     let (lease, keys) = (json!({"ID": 1, "TTL": LONG_S}), json!({"ID": 1, "keys": true}));
     let (put, txn) = (attach(1, "a/k"), json!({"failure": [{"request_put": attach(1, "a/k")}]}));

@@ -27,7 +27,7 @@ use serde_json::Value;
 use tonic::Status;
 
 use crate::harness::{Cluster, TIMEOUT, wait_for};
-use crate::raw_http::{Answer, ask};
+use crate::raw_http::{Response, ask};
 
 /// A busy machine causes neither an election nor a timeout. A read that is lost while the nodes connect is repeated after
 /// an election timeout, so the request timeout is longer.
@@ -87,15 +87,15 @@ impl Endpoint {
     }
 
     /// Sends a request to the JSON gateway. A stream has one message in each line.
-    pub fn post(self, path: &str, body: &Value) -> Answer {
+    pub fn post(self, path: &str, body: &Value) -> Response {
         ask(&self.address(), "POST", path, &[], &body.to_string())
     }
 
     /// As `post`; asserts success and returns the body.
     #[track_caller]
     pub fn call(self, path: &str, body: &Value) -> Value {
-        let answer = self.post(path, body);
-        let (status, reply) = (answer.status, answer.json());
+        let response = self.post(path, body);
+        let (status, reply) = (response.status, response.json());
         assert_eq!(status, 200, "{path} {body}: {reply}");
         reply
     }

@@ -21,7 +21,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::{Endpoint, base64};
-use crate::raw_http::{Answer, ask};
+use crate::raw_http::{Response, ask};
 
 const QUIET_TIME: Duration = Duration::from_millis(100);
 
@@ -74,7 +74,7 @@ impl Replay {
         (status, body)
     }
 
-    fn send(&self, step: &Value) -> Answer {
+    fn send(&self, step: &Value) -> Response {
         let body = match self.substitute(&step["body"]) {
             Value::String(text) => text,
             body => body.to_string(),
@@ -85,7 +85,7 @@ impl Replay {
         ask(&self.endpoint.address(), method, step["path"].as_str().unwrap(), &headers, &body)
     }
 
-    fn read_stream(&mut self, step: &Value, mut response: Answer) -> Value {
+    fn read_stream(&mut self, step: &Value, mut response: Response) -> Value {
         let mut messages: Vec<Value> = Vec::new();
         for number in 0..step["read"].as_u64().unwrap() {
             let Some(line) = response.line() else { break };

@@ -81,7 +81,12 @@ fn statuses_on_one_connection(endpoint: Endpoint, tokens: &[Option<&str>]) -> Ve
     let headers = tokens.iter().map(|token| token.map_or(String::new(), |token| format!("token: {token}\r\n")));
     let requests: Vec<_> = headers.map(|header| format!("POST /v3/auth/status HTTP/1.1\r\n{header}")).collect();
     let stream = connect(endpoint, (requests.join("\r\n") + "connection: close\r\n\r\n").as_bytes());
-    std::io::read_to_string(stream).unwrap().split("HTTP/1.1 ").skip(1).map(|answer| answer[..3].to_owned()).collect()
+    std::io::read_to_string(stream)
+        .unwrap()
+        .split("HTTP/1.1 ")
+        .skip(1)
+        .map(|response| response[..3].to_owned())
+        .collect()
 }
 
 async fn etcdctl_works_over_tls_with_a_certificate_or_a_password(engine: &'static str) {

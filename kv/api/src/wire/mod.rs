@@ -116,23 +116,23 @@ impl Request {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServerMessage {
     /// Responses to requests, in any order.
-    Answers(Vec<ClientAnswer>),
+    Responses(Vec<ClientResponse>),
     /// The leader has changed.
     Leader(Leader),
 }
 
 /// A response with the id of its request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClientAnswer {
+pub struct ClientResponse {
     /// The request's id.
     pub id: u64,
     /// The outcome of the request.
-    pub answer: Answer,
+    pub response: Response,
 }
 
 /// A node's response to a [`Request`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Answer {
+pub enum Response {
     /// The state machine's reply to a write. A repeated write gets the same reply.
     Reply(Reply),
     /// The result of a get, or `None` if the key does not exist.

@@ -56,7 +56,7 @@ impl From<ClientError> for Failure {
             ClientError::VersionMismatch { .. } => return Failure::Conflict,
             ClientError::Unknown { .. } => return Failure::Unknown,
             ClientError::NotApplied { .. } => "not applied",
-            ClientError::NoAnswer { .. } => "no answer in time",
+            ClientError::NoResponse { .. } => "no response in time",
             ClientError::SessionExpired => "session expired",
             ClientError::TooLarge { .. } => "too large",
             ClientError::Denied { .. } => "denied",
@@ -78,7 +78,7 @@ impl From<HttpError> for Failure {
             HttpError::Api { status, code, .. } => {
                 format!("{status} {}", json!(code).as_str().unwrap_or_default()).into()
             }
-            HttpError::Timeout { .. } => "no answer in time".into(),
+            HttpError::Timeout { .. } => "no response in time".into(),
             HttpError::Unreachable { .. } => "cannot connect".into(),
             _ => "other".into(),
         })

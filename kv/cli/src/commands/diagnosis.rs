@@ -78,7 +78,7 @@ async fn quic_port(endpoints: &[String]) -> Option<String> {
     for endpoint in endpoints {
         let address =
             endpoint.trim().trim_start_matches("http://").trim_start_matches("https://").trim_end_matches('/');
-        if timeout(QUIC_TIMEOUT, speaks_quic(address)).await.is_ok_and(|answer| answer.is_some()) {
+        if timeout(QUIC_TIMEOUT, speaks_quic(address)).await.is_ok_and(|response| response.is_some()) {
             let (host, port) = address.rsplit_once(':')?;
             let http = port.parse::<u16>().ok()?.saturating_add(1000);
             return Some(format!(

@@ -89,7 +89,7 @@ async fn switch(request: &SwitchRequest, context: &CommandContext) -> Result<(),
 }
 
 fn readiness_table(to: &str, members: &[MemberReadiness]) -> String {
-    let word = |answer| match answer {
+    let word = |response| match response {
         Some(true) => paint(GOOD, "yes"),
         Some(false) => paint(BAD, "no"),
         None => "unknown".to_owned(),

@@ -26,7 +26,7 @@ pub struct NodeArgs {
     node: Option<u64>,
 }
 
-struct Answer<'a> {
+struct Response<'a> {
     endpoint: &'a str,
     status: Result<StatusReply, HttpError>,
     round_trip: Duration,
@@ -34,7 +34,7 @@ struct Answer<'a> {
     wrong_port: Option<String>,
 }
 
-impl Answer<'_> {
+impl Response<'_> {
     fn is_from(&self, node: u64) -> bool {
         self.status.as_ref().is_ok_and(|status| status.node_id == node)
     }
@@ -55,9 +55,9 @@ impl Answer<'_> {
 }
 
 pub(crate) async fn status(context: &CommandContext, engines: &EngineCatalog) -> Result<(), CliError> {
-    let answers = ask_all(context).await?;
+    let responses = ask_all(context).await?;
     // A partitioned node may have missed a switch.
-    let statuses = answers.iter().filter_map(|answer| answer.status.as_ref().ok());
+    let statuses = responses.iter().filter_map(|response| response.status.as_ref().ok());
     let first = statuses.min_by_key(|status| Reverse(status.era)).filter(|_| !context.connection.json);
     if let Some(StatusReply { engine, era, cluster_id, members, .. }) = first {
         output::line(&format!("{engine} cluster {cluster_id} of {} members, era {era}", members.len()))?;
@@ -65,7 +65,7 @@ pub(crate) async fn status(context: &CommandContext, engines: &EngineCatalog) ->
     if let Some(StatusReply { quorums, .. }) = first {
         output::line(&format!("a write {}, an election {}", describe(quorums.write), describe(quorums.election)))?;
     }
-    let statuses = answers.iter().filter_map(|answer| answer.status.as_ref().ok());
+    let statuses = responses.iter().filter_map(|response| response.status.as_ref().ok());
     let statuses: Vec<&StatusReply> = statuses.filter(|_| !context.connection.json).collect();
     options::summary(&statuses).iter().try_for_each(|line| output::line(line))?;
     for status in statuses {
@@ -73,9 +73,9 @@ pub(crate) async fn status(context: &CommandContext, engines: &EngineCatalog) ->
             output::line(&paint(BAD, format!("node {}: {warning}", status.node_id)))?;
         }
     }
-    let statuses = answers.iter().filter_map(|answer| answer.status.as_ref().ok());
+    let statuses = responses.iter().filter_map(|response| response.status.as_ref().ok());
     let head = status_head(statuses.map(|status| engines.ballot_word(&status.engine)));
-    show(context, &head, answers, |node, _| {
+    show(context, &head, responses, |node, _| {
         [
             node.node_id.to_string(),
             if is_member(node) { paint_role(node.role) } else { paint(BAD, "removed") },
@@ -93,19 +93,19 @@ pub(crate) async fn status(context: &CommandContext, engines: &EngineCatalog) ->
 
 /// Returns the members that were asked, and did not respond. The other nodes may not have noticed that yet, and still
 /// name such a member as their leader.
-fn absent_members(answers: &[Answer<'_>]) -> Vec<u64> {
+fn absent_members(responses: &[Response<'_>]) -> Vec<u64> {
     let has_failed = |http: &str| {
         let address = |endpoint: &str| endpoint.rsplit("://").next().map(str::to_owned);
-        answers.iter().any(|answer| answer.status.is_err() && address(answer.endpoint) == address(http))
+        responses.iter().any(|response| response.status.is_err() && address(response.endpoint) == address(http))
     };
     let mut absent = Vec::new();
-    for StatusReply { members, .. } in answers.iter().filter_map(|answer| answer.status.as_ref().ok()) {
+    for StatusReply { members, .. } in responses.iter().filter_map(|response| response.status.as_ref().ok()) {
         // An endpoint may be spelled differently from the member's address.
         let was_asked =
-            |member: &&MemberReply| answers.len() >= members.len() || member.http.as_deref().is_some_and(has_failed);
+            |member: &&MemberReply| responses.len() >= members.len() || member.http.as_deref().is_some_and(has_failed);
         absent.extend(members.iter().filter(was_asked).map(|member| member.id));
     }
-    absent.retain(|id| !answers.iter().any(|answer| answer.is_from(*id)));
+    absent.retain(|id| !responses.iter().any(|response| response.is_from(*id)));
     absent
 }
 
@@ -126,13 +126,13 @@ fn describe(QuorumReply { size, failures_tolerated }: QuorumReply) -> String {
 }
 
 pub(crate) async fn log(context: &CommandContext) -> Result<(), CliError> {
-    let answers = ask_all(context).await?;
-    let newest = answers.iter().filter_map(|answer| Some(answer.status.as_ref().ok()?.last_index)).max();
+    let responses = ask_all(context).await?;
+    let newest = responses.iter().filter_map(|response| Some(response.status.as_ref().ok()?.last_index)).max();
     let head = "endpoint\tnode\tsnapshot\tapplied\tcommitted\tlast\topen\tbehind";
     show(
         context,
         head,
-        answers,
+        responses,
         |StatusReply { node_id, snapshot_index, applied_index, commit_index, last_index, .. }, _| {
             let behind = newest.unwrap_or_default() - last_index;
             let behind = paint(if behind == 0 { PLAIN } else { BAD }, behind);
@@ -153,14 +153,14 @@ pub(crate) async fn prepare(arguments: NodeArgs, context: &CommandContext) -> Re
     let client = match arguments.node {
         None => context.client.clone(),
         Some(node) => {
-            let answers = ask_all(context).await?;
-            let answer = answers.iter().find(|answer| answer.is_from(node)).ok_or_else(|| {
+            let responses = ask_all(context).await?;
+            let response = responses.iter().find(|response| response.is_from(node)).ok_or_else(|| {
                 CliError::Failed(format!(
                     "node {node} is not among the endpoints that respond; start it, or add its HTTP address to \
                      --endpoints"
                 ))
             })?;
-            context.connection.client_of(&[answer.endpoint])?
+            context.connection.client_of(&[response.endpoint])?
         }
     };
     let reply: Value = client.call(Method::POST, "/v1/leader/campaign", None::<&()>, context.timeout()).await?;
@@ -176,7 +176,7 @@ pub(crate) async fn transfer(arguments: NodeArgs, context: &CommandContext) -> R
 }
 
 /// Returns the status of every endpoint. No status names a leader that was asked and did not respond.
-async fn ask_all(context: &CommandContext) -> Result<Vec<Answer<'_>>, CliError> {
+async fn ask_all(context: &CommandContext) -> Result<Vec<Response<'_>>, CliError> {
     let endpoints = &context.connection.endpoints;
     let mut clients =
         endpoints.iter().map(|endpoint| context.connection.client_of(&[endpoint])).collect::<Result<Vec<_>, _>>()?;
@@ -187,18 +187,18 @@ async fn ask_all(context: &CommandContext) -> Result<Vec<Answer<'_>>, CliError> 
     clients.retain(|_| has_responded.next() == Some(true));
     let again = survey(&clients, context.timeout()).await;
     responses.iter_mut().filter(|(status, _)| status.is_ok()).zip(again).for_each(|(old, new)| *old = new);
-    let answer = |(endpoint, (status, round_trip))| Answer { endpoint, status, round_trip, wrong_port: None };
-    let mut answers: Vec<Answer<'_>> = endpoints.iter().map(String::as_str).zip(responses).map(answer).collect();
-    let absent = absent_members(&answers);
-    for answer in &mut answers {
-        match &mut answer.status {
+    let response = |(endpoint, (status, round_trip))| Response { endpoint, status, round_trip, wrong_port: None };
+    let mut outcomes: Vec<Response<'_>> = endpoints.iter().map(String::as_str).zip(responses).map(response).collect();
+    let absent = absent_members(&outcomes);
+    for response in &mut outcomes {
+        match &mut response.status {
             Ok(status) => status.leader_id = status.leader_id.filter(|leader| !absent.contains(leader)),
             Err(error) => {
-                answer.wrong_port = wrong_port(error, &[answer.endpoint.to_owned()], &context.connection).await
+                response.wrong_port = wrong_port(error, &[response.endpoint.to_owned()], &context.connection).await
             }
         }
     }
-    Ok(answers)
+    Ok(outcomes)
 }
 
 /// Prints a row for each node, and the endpoints that did not respond. Fails if no endpoint responded, or if the
@@ -206,45 +206,47 @@ async fn ask_all(context: &CommandContext) -> Result<Vec<Answer<'_>>, CliError> 
 fn show(
     context: &CommandContext,
     head: &str,
-    mut answers: Vec<Answer<'_>>,
+    mut responses: Vec<Response<'_>>,
     row: impl Fn(&StatusReply, Duration) -> String,
 ) -> Result<(), CliError> {
-    let found = answers.iter().filter(|answer| answer.status.is_ok()).count();
+    let found = responses.iter().filter(|response| response.status.is_ok()).count();
     let has_all = |status: &StatusReply| status.members.len() <= found;
     // A cluster of one or two nodes does not use all default endpoints, so hide the unused endpoints.
     if context.connection.endpoints.join(",") == DEFAULT_ENDPOINTS
-        && answers.iter().any(|answer| answer.status.as_ref().is_ok_and(has_all))
+        && responses.iter().any(|response| response.status.as_ref().is_ok_and(has_all))
     {
-        answers.retain(|answer| answer.status.is_ok());
+        responses.retain(|response| response.status.is_ok());
     }
-    let has_answer = answers.iter().any(|answer| answer.status.is_ok());
+    let has_response = responses.iter().any(|response| response.status.is_ok());
     if context.connection.json {
-        let nodes: Vec<Value> = answers.iter().map(object).collect();
+        let nodes: Vec<Value> = responses.iter().map(object).collect();
         output::line(&json!({ "nodes": nodes }).to_string())?;
-    } else if has_answer {
+    } else if has_response {
         let (mut rows, mut failed) = (vec![head.to_owned()], String::new());
-        for answer in &answers {
-            let Answer { endpoint, status, round_trip, .. } = answer;
+        for response in &responses {
+            let Response { endpoint, status, round_trip, .. } = response;
             match status {
                 Ok(status) => rows.push(format!("{endpoint}\t{}", row(status, *round_trip))),
-                Err(error) => failed += &format!("{endpoint}  {}\n", paint(BAD, answer.failure(error))),
+                Err(error) => failed += &format!("{endpoint}  {}\n", paint(BAD, response.failure(error))),
             }
         }
         output::line(&(table(rows) + &failed))?;
     }
-    one_cluster::check(answers.iter().filter_map(|answer| Some((answer.endpoint, answer.status.as_ref().ok()?))))?;
-    match answers.into_iter().find_map(|answer| answer.status.err()) {
-        Some(error) if !has_answer => Err(error.into()),
+    one_cluster::check(
+        responses.iter().filter_map(|response| Some((response.endpoint, response.status.as_ref().ok()?))),
+    )?;
+    match responses.into_iter().find_map(|response| response.status.err()) {
+        Some(error) if !has_response => Err(error.into()),
         _ => Ok(()),
     }
 }
 
-fn object(answer: &Answer<'_>) -> Value {
-    let endpoint = answer.endpoint;
-    let round_trip_us = u64::try_from(answer.round_trip.as_micros()).unwrap_or(u64::MAX);
-    match &answer.status {
+fn object(response: &Response<'_>) -> Value {
+    let endpoint = response.endpoint;
+    let round_trip_us = u64::try_from(response.round_trip.as_micros()).unwrap_or(u64::MAX);
+    match &response.status {
         Ok(status) => json!({ "endpoint": endpoint, "status": status, "round_trip_us": round_trip_us }),
-        Err(error) => json!({ "endpoint": endpoint, "error": answer.failure(error) }),
+        Err(error) => json!({ "endpoint": endpoint, "error": response.failure(error) }),
     }
 }
 

@@ -159,7 +159,7 @@ fn banner(context: &CommandContext, status: Result<StatusReply, HttpError>) -> S
 
 /// Returns the prompt, which shows the engine, the responding node and the leader.
 fn prompt(status: Result<StatusReply, HttpError>) -> String {
-    let Ok(StatusReply { engine, node_id, leader_id, .. }) = status else { return "no answer> ".to_owned() };
+    let Ok(StatusReply { engine, node_id, leader_id, .. }) = status else { return "no response> ".to_owned() };
     match leader_id {
         Some(leader) if leader == node_id => format!("{engine} node {leader}, leader> "),
         Some(leader) => format!("{engine} node {node_id}, leader {leader}> "),

@@ -29,7 +29,7 @@ use super::link::{Link, LinkEvent};
 use super::liveness::{Expected, StallTolerance};
 use super::request_tracker::{LinkId, Outcome, RequestKind, RequestTracker, Waiter};
 use crate::quic::Dialer;
-use crate::wire::{Answer, Leader, append_frame};
+use crate::wire::{Leader, Response, append_frame};
 use dialing::Attempt;
 
 /// How long a running node may leave all requests unanswered, beyond four times its usual wait.
@@ -41,14 +41,14 @@ const EVENTS_MAX: usize = 64;
 
 /// A caller that waits for a response.
 pub(super) struct Caller {
-    pub(super) answer: oneshot::Sender<Outcome>,
+    pub(super) response: oneshot::Sender<Outcome>,
     /// The caller's slot in the window, or `None` for the client's internal requests.
     pub(super) _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Waiter for Caller {
     fn is_cancelled(&self) -> bool {
-        self.answer.is_closed()
+        self.response.is_closed()
     }
 }
 
@@ -274,7 +274,7 @@ impl Driver {
     fn deliver_outcomes(&mut self) {
         for (caller, outcome) in self.tracker.take_outcomes() {
             // The caller may have gone.
-            let _ = caller.answer.send(outcome);
+            let _ = caller.response.send(outcome);
         }
         let session = self.tracker.open_session();
         self.status.send_if_modified(|status| std::mem::replace(&mut status.session, session) != session);
@@ -284,15 +284,16 @@ impl Driver {
         let now = Instant::now();
         let is_active = self.active.as_ref().is_some_and(|active| active.id == link);
         match message {
-            LinkEvent::Answers(answers) => {
+            LinkEvent::Responses(responses) => {
                 let mut links = self.active.iter_mut().chain(&mut self.draining);
                 if let Some(responding) = links.find(|known| known.id == link) {
                     responding.liveness.on_response(now);
                 }
                 let mut failing = false;
-                for answer in answers {
-                    failing |= matches!(&answer.answer, Answer::Failed(failure) if failure.code.is_node_failure());
-                    self.tracker.on_answer(link, answer.id, answer.answer, now);
+                for response in responses {
+                    failing |=
+                        matches!(&response.response, Response::Failed(failure) if failure.code.is_node_failure());
+                    self.tracker.on_response(link, response.id, response.response, now);
                 }
                 if !failing {
                     self.unhealthy_count = 0;

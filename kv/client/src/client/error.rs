@@ -26,7 +26,7 @@ pub enum ClientError {
     },
     /// A read got no response in time. It is safe to repeat.
     #[error("the request failed ({reason}); retry, or use a longer timeout")]
-    NoAnswer {
+    NoResponse {
         /// Why no response arrived.
         reason: String,
     },

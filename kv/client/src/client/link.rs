@@ -14,7 +14,7 @@ use super::liveness::{Liveness, StallTolerance, Traffic};
 use super::request_tracker::LinkId;
 use crate::quic::Dialed;
 use crate::wire::{
-    ClientAnswer, FrameError, FrameReader, Leader, Requests, ServerMessage, Welcome, append_frame, close,
+    ClientResponse, FrameError, FrameReader, Leader, Requests, ServerMessage, Welcome, append_frame, close,
 };
 
 /// The maximum number of stream chunks to read at once.
@@ -23,7 +23,7 @@ const CHUNKS_MAX: usize = 64;
 /// An event of a link.
 #[derive(Debug)]
 pub(super) enum LinkEvent {
-    Answers(Vec<ClientAnswer>),
+    Responses(Vec<ClientResponse>),
     /// The leader has changed.
     Leader(Leader),
     /// The connection is lost.
@@ -151,7 +151,7 @@ async fn read_all(
         }
         while let Some(message) = frames.next_message()? {
             let message = match message {
-                ServerMessage::Answers(answers) => LinkEvent::Answers(answers),
+                ServerMessage::Responses(responses) => LinkEvent::Responses(responses),
                 ServerMessage::Leader(leader) => LinkEvent::Leader(leader),
             };
             if events.send((link, message)).await.is_err() {

@@ -32,7 +32,7 @@ use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch as seen};
 
 use crate::WatchPosition;
 use crate::protocol::Consistency;
-use crate::wire::{Answer, FRAME_BYTES_MAX, Request};
+use crate::wire::{FRAME_BYTES_MAX, Request, Response};
 use driver::{Caller, DriverStatus, Submission};
 use request_tracker::RequestKind;
 
@@ -87,8 +87,8 @@ impl Client {
     /// Reads a key with the given consistency.
     pub async fn get_as(&self, key: impl Into<Data>, consistency: Consistency) -> Result<Option<Item>, ClientError> {
         match self.send(RequestKind::Read(Request::Get { key: key.into(), consistency })).await? {
-            Answer::Got(item) => Ok(item),
-            other => Err(unexpected_read_answer(&other)),
+            Response::Got(item) => Ok(item),
+            other => Err(unexpected_read_response(&other)),
         }
     }
 
@@ -161,7 +161,7 @@ impl Client {
     pub async fn delete_if(&self, key: impl Into<Data>, expect: Expect) -> Result<Deleted, ClientError> {
         match self.command(Command::Delete { key: key.into(), expect }).await? {
             Reply::Deleted { deleted, revision } => Ok(Deleted { deleted, revision }),
-            other => Err(unexpected_write_answer(&other)),
+            other => Err(unexpected_write_response(&other)),
         }
     }
 
@@ -182,7 +182,7 @@ impl Client {
     pub async fn txn(&self, txn: Txn) -> Result<TxnReply, ClientError> {
         match self.command(Command::Txn(txn)).await? {
             Reply::Txn { succeeded, revision, results } => Ok(TxnReply { succeeded, revision, results }),
-            other => Err(unexpected_write_answer(&other)),
+            other => Err(unexpected_write_response(&other)),
         }
     }
 
@@ -198,7 +198,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::Compacted`] if the cluster no longer has the changes from `from_revision` on;
-    /// [`ClientError::TooManyWatches`], [`ClientError::TooLarge`], [`ClientError::NoAnswer`].
+    /// [`ClientError::TooManyWatches`], [`ClientError::TooLarge`], [`ClientError::NoResponse`].
     pub async fn watch(&self, prefix: impl Into<Data>, from_revision: Option<u64>) -> Result<Watch, ClientError> {
         self.watch_range(KeyRange::prefix(prefix), from_revision).await
     }
@@ -226,7 +226,7 @@ impl Client {
     /// Ends the session, which deletes its ephemeral keys, and fails the pending requests of all clones.
     ///
     /// # Errors
-    /// [`ClientError::NoAnswer`] if the cluster did not confirm it in time. The session then expires by itself.
+    /// [`ClientError::NoResponse`] if the cluster did not confirm it in time. The session then expires by itself.
     pub async fn close(self) -> Result<(), ClientError> {
         let closed = match self.session_id() {
             Some(session) => self.send(RequestKind::Close(session)).await.map(drop),
@@ -234,11 +234,11 @@ impl Client {
         };
         self.inner.window.close();
         // Other clones still hold senders, so the driver needs an explicit stop.
-        let (answer, _) = oneshot::channel();
+        let (response, _) = oneshot::channel();
         let _ = self.inner.submissions.send(Submission {
             kind: RequestKind::Stop,
             deadline: Instant::now(),
-            caller: Caller { answer, _permit: None },
+            caller: Caller { response, _permit: None },
         });
         let mut status = self.inner.status.clone();
         while status.changed().await.is_ok() {}
@@ -248,25 +248,25 @@ impl Client {
     async fn write(&self, command: Command) -> Result<Written, ClientError> {
         match self.command(command).await? {
             Reply::Written { version, revision } => Ok(Written { version, revision }),
-            other => Err(unexpected_write_answer(&other)),
+            other => Err(unexpected_write_response(&other)),
         }
     }
 
     /// Sends a write, and converts a mismatch or an exceeded size limit into an error.
     async fn command(&self, command: Command) -> Result<Reply, ClientError> {
         match self.send(RequestKind::Write(command)).await? {
-            Answer::Reply(Reply::Mismatch { version, mod_revision }) => {
+            Response::Reply(Reply::Mismatch { version, mod_revision }) => {
                 Err(ClientError::VersionMismatch { version, mod_revision })
             }
-            Answer::Reply(Reply::TooLarge { what, found, limit }) => {
+            Response::Reply(Reply::TooLarge { what, found, limit }) => {
                 Err(ClientError::TooLarge { message: CommandError::TooLarge { what, found, limit }.to_string() })
             }
-            Answer::Reply(reply) => Ok(reply),
-            other => Err(unexpected_write_answer(&other)),
+            Response::Reply(reply) => Ok(reply),
+            other => Err(unexpected_write_response(&other)),
         }
     }
 
-    async fn send(&self, kind: RequestKind) -> Result<Answer, ClientError> {
+    async fn send(&self, kind: RequestKind) -> Result<Response, ClientError> {
         // Leave space for the rest of the frame.
         const LIMIT: usize = FRAME_BYTES_MAX - (64 << 10);
         let found = kind.bytes();
@@ -278,7 +278,7 @@ impl Client {
         let is_write = matches!(kind, RequestKind::Write(_));
         let unsent = |reason: &str| {
             let reason = reason.to_owned();
-            if is_write { ClientError::NotApplied { reason } } else { ClientError::NoAnswer { reason } }
+            if is_write { ClientError::NotApplied { reason } } else { ClientError::NoResponse { reason } }
         };
         let window = &self.inner.window;
         // Set a timer only if the window is full: a timer costs more than a permit.
@@ -290,22 +290,22 @@ impl Client {
                 Err(_) => return Err(unsent("the window was full until the request timeout")),
             },
         };
-        let (answer, answered) = oneshot::channel();
-        let caller = Caller { answer, _permit: Some(permit) };
+        let (response, responded) = oneshot::channel();
+        let caller = Caller { response, _permit: Some(permit) };
         if self.inner.submissions.send(Submission { kind, deadline, caller }).is_err() {
             return Err(unsent(CLOSED));
         }
-        answered.await.unwrap_or_else(|_| {
+        responded.await.unwrap_or_else(|_| {
             Err(if is_write { ClientError::Unknown { reason: CLOSED.to_owned() } } else { unsent(CLOSED) })
         })
     }
 }
 
 /// Returns the error for a response that does not match its write. The write's outcome is then unknown.
-fn unexpected_write_answer(answer: &impl std::fmt::Debug) -> ClientError {
-    ClientError::Unknown { reason: format!("the node's answer does not fit the request: {answer:?}") }
+fn unexpected_write_response(response: &impl std::fmt::Debug) -> ClientError {
+    ClientError::Unknown { reason: format!("the node's response does not fit the request: {response:?}") }
 }
 
-fn unexpected_read_answer(answer: &Answer) -> ClientError {
-    ClientError::NoAnswer { reason: format!("the node's answer does not fit the request: {answer:?}") }
+fn unexpected_read_response(response: &Response) -> ClientError {
+    ClientError::NoResponse { reason: format!("the node's response does not fit the request: {response:?}") }
 }

@@ -31,7 +31,7 @@ use super::session::{Phase, Session};
 use crate::backoff::Backoff;
 use crate::error::without_advice;
 use crate::protocol::ErrorCode;
-use crate::wire::{Answer, ClientRequest, FRAME_REQUESTS_MAX, Failure, Request, Requests};
+use crate::wire::{ClientRequest, FRAME_REQUESTS_MAX, Failure, Request, Requests, Response};
 
 /// The delay before a request is sent again.
 pub(super) const RETRY_BACKOFF: Backoff = Backoff { min: Duration::from_millis(10), max: Duration::from_millis(500) };
@@ -76,7 +76,7 @@ pub(super) trait Waiter {
     fn is_cancelled(&self) -> bool;
 }
 
-pub(super) type Outcome = Result<Answer, ClientError>;
+pub(super) type Outcome = Result<Response, ClientError>;
 
 #[derive(Debug)]
 struct Pending<W> {
@@ -258,11 +258,11 @@ impl<W: Waiter> RequestTracker<W> {
 
     /// Builds the next frame for a link, within the frame limits and the node's window.
     pub(super) fn next_frame(&mut self, link: LinkId, window: usize, now: Instant) -> Requests {
-        let room = window.saturating_sub(self.in_flight(link)).min(FRAME_REQUESTS_MAX);
-        let mut frame = Vec::with_capacity(room.min(self.ready.len()));
+        let capacity = window.saturating_sub(self.in_flight(link)).min(FRAME_REQUESTS_MAX);
+        let mut frame = Vec::with_capacity(capacity.min(self.ready.len()));
         let mut bytes = 0;
         let mut timeout = Duration::ZERO;
-        while frame.len() < room {
+        while frame.len() < capacity {
             let Some(id) = self.pop_ready() else { break };
             let Some(pending) = self.pending.get(&id) else { continue };
             if pending.waiter.as_ref().is_some_and(W::is_cancelled) {
@@ -331,21 +331,21 @@ impl<W: Waiter> RequestTracker<W> {
     }
 
     /// Handles a response. It is ignored if its request is not in flight on this link.
-    pub(super) fn on_answer(&mut self, link: LinkId, id: u64, answer: Answer, now: Instant) {
+    pub(super) fn on_response(&mut self, link: LinkId, id: u64, response: Response, now: Instant) {
         let Some(pending) = self.pending.get_mut(&id).filter(|pending| pending.link == Some(link)) else { return };
         pending.link = None;
         self.decrement_in_flight(link);
-        match answer {
-            answer if matches!(self.pending[&id].kind, RequestKind::Open) => self.on_open_answer(id, answer, now),
-            Answer::Failed(failure) => self.on_failure(id, failure, now),
-            Answer::Reply(Reply::SessionExpired) => self.on_session_expired(id),
+        match response {
+            response if matches!(self.pending[&id].kind, RequestKind::Open) => self.on_open_response(id, response, now),
+            Response::Failed(failure) => self.on_failure(id, failure, now),
+            Response::Reply(Reply::SessionExpired) => self.on_session_expired(id),
             // The client acknowledges only numbers whose reply it has. So the user has lost a role to read, or the
             // cluster has lost the session's state.
-            Answer::Reply(Reply::Forgotten) => {
+            Response::Reply(Reply::Forgotten) => {
                 let reason = "the cluster has already discarded its reply".to_owned();
                 self.complete(id, Err(ClientError::Unknown { reason }));
             }
-            Answer::Reply(reply) if reply.is_retryable() => {
+            Response::Reply(reply) if reply.is_retryable() => {
                 let message = match reply {
                     Reply::SessionFull { limit } => limit.to_string(),
                     _ => "the node has put too many writes into one entry".to_owned(),
@@ -353,11 +353,11 @@ impl<W: Waiter> RequestTracker<W> {
                 self.on_failure(id, Failure { code: ErrorCode::TooBusy, message }, now);
             }
             // Do not report success: two clients could then believe that they hold the same lock.
-            Answer::Reply(Reply::Written { .. } | Reply::Txn { .. }) if self.has_lost_its_keys(id) => {
+            Response::Reply(Reply::Written { .. } | Reply::Txn { .. }) if self.has_lost_its_keys(id) => {
                 let reason = "its session has since ended, and its ephemeral keys were deleted".to_owned();
                 self.complete(id, Err(ClientError::Unknown { reason }));
             }
-            answer => self.complete(id, Ok(answer)),
+            response => self.complete(id, Ok(response)),
         }
         self.session.schedule_ack(now);
     }
@@ -421,43 +421,43 @@ impl<W: Waiter> RequestTracker<W> {
     }
 
     /// Handles the response to a request that opens or renews the session.
-    fn on_open_answer(&mut self, id: u64, answer: Answer, now: Instant) {
-        match answer {
-            Answer::Reply(Reply::SessionOpened { session, ttl_ms }) => {
+    fn on_open_response(&mut self, id: u64, response: Response, now: Instant) {
+        match response {
+            Response::Reply(Reply::SessionOpened { session, ttl_ms }) => {
                 self.discard(id);
                 self.session.on_opened(session, now, Duration::from_millis(ttl_ms));
                 self.requeue_unnumbered();
             }
-            Answer::Reply(Reply::KeptAlive { ttl_ms, .. }) => {
+            Response::Reply(Reply::KeptAlive { ttl_ms, .. }) => {
                 self.discard(id);
                 if let Some(session) = self.session.id() {
                     self.session.on_opened(session, now, Duration::from_millis(ttl_ms));
                 }
             }
-            Answer::Failed(Failure { code, .. }) if code.is_transient() => self.retry(id, now),
-            Answer::Reply(Reply::SessionExpired) => {
+            Response::Failed(Failure { code, .. }) if code.is_transient() => self.retry(id, now),
+            Response::Reply(Reply::SessionExpired) => {
                 self.discard(id);
                 self.replace_session();
             }
             // A renewal is tried again until the session may have expired.
             _ if self.session.id().is_some() => self.retry(id, now),
-            answer => {
+            response => {
                 self.discard(id);
                 self.session.phase = Phase::Unopened;
-                if let Answer::Failed(
+                if let Response::Failed(
                     failure @ Failure { code: ErrorCode::Unauthenticated | ErrorCode::Forbidden, .. },
-                ) = &answer
+                ) = &response
                 {
                     for id in std::mem::take(&mut self.unnumbered) {
                         self.on_failure(id, failure.clone(), now);
                     }
                     return;
                 }
-                let message = match answer {
+                let message = match response {
                     // Keep the message's advice, because a retry would not help.
-                    Answer::Reply(Reply::SessionFull { limit }) => limit.to_string(),
-                    Answer::Failed(failure) => without_advice(&failure.message).to_owned(),
-                    answer => format!("unexpected answer {answer:?}"),
+                    Response::Reply(Reply::SessionFull { limit }) => limit.to_string(),
+                    Response::Failed(failure) => without_advice(&failure.message).to_owned(),
+                    response => format!("unexpected response {response:?}"),
                 };
                 for id in std::mem::take(&mut self.unnumbered) {
                     let reason = format!("cannot open a session: {message}");
@@ -568,7 +568,7 @@ impl<W: Waiter> RequestTracker<W> {
             }
             RequestKind::Write(_) => ClientError::NotApplied { reason: because(&pending.rejection) },
             RequestKind::Read(_) | RequestKind::Open | RequestKind::Close(_) | RequestKind::Stop => {
-                ClientError::NoAnswer { reason: because(&pending.rejection) }
+                ClientError::NoResponse { reason: because(&pending.rejection) }
             }
         };
         self.complete(id, Err(error));
@@ -593,7 +593,7 @@ impl<W: Waiter> RequestTracker<W> {
         if let Some((session, number)) = pending.number
             && Some(session) == self.session.id()
         {
-            self.session.answered(number);
+            self.session.responded(number);
         }
         if let Some(link) = pending.link {
             self.decrement_in_flight(link);

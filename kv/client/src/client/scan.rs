@@ -9,9 +9,9 @@ use futures_core::Stream;
 use kv_api::{KeyRange, ScanItem};
 
 use super::request_tracker::RequestKind;
-use super::{Client, ClientError, unexpected_read_answer};
+use super::{Client, ClientError, unexpected_read_response};
 use crate::protocol::Consistency;
-use crate::wire::{Answer, Request};
+use crate::wire::{Request, Response};
 
 const PAGE_ITEMS: u32 = 1000;
 
@@ -70,10 +70,10 @@ impl Stream for Scan {
 async fn read(client: Client, range: KeyRange) -> Page {
     let request = Request::Scan { range: range.clone(), limit: PAGE_ITEMS, consistency: Consistency::Linearizable };
     match client.send(RequestKind::Read(request)).await? {
-        Answer::Scanned(page) => {
+        Response::Scanned(page) => {
             let rest = page.items.last().filter(|_| page.more).map(|last| range.after(&last.key));
             Ok((page.items, rest))
         }
-        other => Err(unexpected_read_answer(&other)),
+        other => Err(unexpected_read_response(&other)),
     }
 }

@@ -71,8 +71,8 @@ impl Session {
     }
 
     /// Records that the reply to `number` is no longer needed.
-    pub(super) fn answered(&mut self, number: u64) {
-        self.numbers.answered(number);
+    pub(super) fn responded(&mut self, number: u64) {
+        self.numbers.responded(number);
     }
 
     /// Returns the tag for request `number` of session `of`, which may be an earlier session.
@@ -99,7 +99,7 @@ impl Session {
 
     /// Schedules an acknowledgement if all requests are answered and the cluster does not know it yet.
     pub(super) fn schedule_ack(&mut self, now: Instant) {
-        if self.id().is_some() && self.numbers.unanswered.is_empty() && self.sent_acked_below < self.numbers.next {
+        if self.id().is_some() && self.numbers.outstanding.is_empty() && self.sent_acked_below < self.numbers.next {
             self.ack_due.get_or_insert(now + ACK_DELAY);
         }
     }

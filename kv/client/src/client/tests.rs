@@ -13,7 +13,7 @@ use super::error::ClientError;
 use super::request_tracker::{Outcome, RequestKind, RequestTracker, Waiter};
 use super::session::ACK_DELAY;
 use crate::protocol::ErrorCode;
-use crate::wire::{Answer, FRAME_BYTES_MAX, Failure, Request, SESSION_NUMBERS_MAX, append_frame};
+use crate::wire::{FRAME_BYTES_MAX, Failure, Request, Response, SESSION_NUMBERS_MAX, append_frame};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const TTL: Duration = Duration::from_secs(60);
@@ -52,7 +52,7 @@ impl Harness {
         harness.write(0);
         harness.open_on(1);
         let (id, _) = harness.frame(1).remove(0);
-        harness.answer(1, id, written());
+        harness.respond(1, id, written());
         assert_eq!(harness.outcomes().len(), 1);
         harness
     }
@@ -62,7 +62,7 @@ impl Harness {
         let mut harness = Harness::open();
         harness.submit(0, Command::PutEphemeral { key: "lock".into(), value: "mine".into(), expect: Expect::Any });
         let (id, _) = harness.frame(1).remove(0);
-        harness.answer(1, id, written());
+        harness.respond(1, id, written());
         assert_eq!(harness.outcome(), Ok(written()));
         harness
     }
@@ -92,7 +92,7 @@ impl Harness {
             Command::KeepAlive { .. } => Reply::KeptAlive { ttl_ms, next_number: 1 },
             other => panic!("no opening: {other:?}"),
         };
-        self.answer(link, id, Answer::Reply(reply));
+        self.respond(link, id, Response::Reply(reply));
     }
 
     fn frame(&mut self, link: u64) -> Vec<(u64, Request)> {
@@ -100,8 +100,8 @@ impl Harness {
         requests.into_iter().map(|numbered| (numbered.id, numbered.request)).collect()
     }
 
-    fn answer(&mut self, link: u64, id: u64, answer: Answer) {
-        self.tracker.on_answer(link, id, answer, self.now);
+    fn respond(&mut self, link: u64, id: u64, response: Response) {
+        self.tracker.on_response(link, id, response, self.now);
     }
 
     fn advance(&mut self, time: Duration) {
@@ -121,16 +121,16 @@ impl Harness {
     }
 }
 
-fn written() -> Answer {
-    Answer::Reply(Reply::Written { version: 1, revision: 1 })
+fn written() -> Response {
+    Response::Reply(Reply::Written { version: 1, revision: 1 })
 }
 
-fn expired() -> Answer {
-    Answer::Reply(Reply::SessionExpired)
+fn expired() -> Response {
+    Response::Reply(Reply::SessionExpired)
 }
 
-fn rejected(code: ErrorCode) -> Answer {
-    Answer::Failed(Failure { code, message: format!("{code:?}") })
+fn rejected(code: ErrorCode) -> Response {
+    Response::Failed(Failure { code, message: format!("{code:?}") })
 }
 
 fn command_of(request: &Request) -> &Command {
@@ -168,19 +168,19 @@ fn a_retry_after_a_lost_link_keeps_its_number() {
     harness.tracker.on_link_lost(1, "gone");
     let (id, again) = harness.frame(2).remove(0);
     assert_eq!(tag_of(&again), first);
-    harness.answer(2, id, written());
+    harness.respond(2, id, written());
     assert_eq!(harness.outcome(), Ok(written()));
 }
 
 #[test]
-fn answered_and_abandoned_numbers_are_acknowledged() {
+fn completed_and_abandoned_numbers_are_acknowledged() {
     let mut harness = Harness::open();
     for name in 1..=3 {
         harness.write(name);
     }
     let sent = harness.frame(1);
     assert!(sent.iter().all(|(_, request)| tag_of(request).acked_below == 2), "number 1 opened the session");
-    harness.answer(1, sent[1].0, written());
+    harness.respond(1, sent[1].0, written());
     harness.advance(TIMEOUT);
     assert_eq!(harness.outcomes().len(), 3);
     harness.write(4);
@@ -189,16 +189,16 @@ fn answered_and_abandoned_numbers_are_acknowledged() {
 }
 
 #[test]
-fn an_answer_is_ignored_if_its_request_is_not_in_flight_on_that_link() {
+fn a_response_is_ignored_if_its_request_is_not_in_flight_on_that_link() {
     let mut harness = Harness::open();
     harness.write(1);
     let id = harness.frame(1)[0].0;
     harness.tracker.on_link_lost(1, "gone");
     harness.frame(2);
-    harness.answer(1, id, rejected(ErrorCode::BadInput));
-    harness.answer(2, 999, written());
+    harness.respond(1, id, rejected(ErrorCode::BadInput));
+    harness.respond(2, 999, written());
     assert!(harness.outcomes().is_empty());
-    harness.answer(2, id, written());
+    harness.respond(2, id, written());
     assert_eq!(harness.outcome(), Ok(written()));
 }
 
@@ -210,12 +210,12 @@ fn a_timed_out_write_is_not_applied_only_if_no_copy_can_have_been_applied() {
         ("never sent", |_| ()),
         ("rejected", |harness| {
             let id = harness.frame(1)[0].0;
-            harness.answer(1, id, rejected(ErrorCode::NoLeader));
+            harness.respond(1, id, rejected(ErrorCode::NoLeader));
         }),
         ("rejected twice", |harness| {
             for _ in 0..2 {
                 let id = harness.frame(1)[0].0;
-                harness.answer(1, id, rejected(ErrorCode::TooBusy));
+                harness.respond(1, id, rejected(ErrorCode::TooBusy));
                 harness.advance(Duration::from_secs(1));
             }
         }),
@@ -228,18 +228,18 @@ fn a_timed_out_write_is_not_applied_only_if_no_copy_can_have_been_applied() {
         }),
         ("unknown", |harness| {
             let id = harness.frame(1)[0].0;
-            harness.answer(1, id, rejected(ErrorCode::UnknownOutcome));
+            harness.respond(1, id, rejected(ErrorCode::UnknownOutcome));
         }),
         ("unknown, then rejected", |harness| {
             let id = harness.frame(1)[0].0;
-            harness.answer(1, id, rejected(ErrorCode::UnknownOutcome));
+            harness.respond(1, id, rejected(ErrorCode::UnknownOutcome));
             harness.advance(Duration::from_secs(1));
             harness.frame(1);
-            harness.answer(1, id, rejected(ErrorCode::NoLeader));
+            harness.respond(1, id, rejected(ErrorCode::NoLeader));
         }),
         ("rejected, then in flight", |harness| {
             let id = harness.frame(1)[0].0;
-            harness.answer(1, id, rejected(ErrorCode::NoLeader));
+            harness.respond(1, id, rejected(ErrorCode::NoLeader));
             harness.advance(Duration::from_secs(1));
             harness.frame(1);
         }),
@@ -265,13 +265,13 @@ fn a_permanent_rejection_is_final_unless_an_earlier_copy_may_have_been_applied()
     let mut harness = Harness::open();
     harness.write(1);
     let id = harness.frame(1)[0].0;
-    harness.answer(1, id, rejected(ErrorCode::TooLarge));
+    harness.respond(1, id, rejected(ErrorCode::TooLarge));
     assert!(matches!(harness.outcome(), Err(ClientError::TooLarge { .. })));
     harness.write(2);
     harness.frame(1);
     harness.tracker.on_link_lost(1, "gone");
     let id = harness.frame(2)[0].0;
-    harness.answer(2, id, rejected(ErrorCode::TooLarge));
+    harness.respond(2, id, rejected(ErrorCode::TooLarge));
     assert!(matches!(harness.outcome(), Err(ClientError::Unknown { .. })));
 }
 
@@ -282,19 +282,19 @@ fn a_write_that_never_reached_its_session_goes_on_in_a_new_one_if_no_key_was_los
     harness.write(2);
     let sent = harness.frame(1);
     for (id, _) in &sent {
-        harness.answer(1, *id, expired());
+        harness.respond(1, *id, expired());
     }
     assert!(harness.outcomes().is_empty());
     harness.open_on(1);
     for ((id, request), (_, before)) in harness.frame(1).into_iter().zip(sent) {
         assert!(tag_of(&request).session > tag_of(&before).session);
-        harness.answer(1, id, written());
+        harness.respond(1, id, written());
     }
     assert_eq!(harness.outcomes(), [(1, Ok(written())), (2, Ok(written()))]);
 }
 
 #[test]
-fn a_write_without_an_answer_is_never_repeated_in_another_session() {
+fn a_write_without_a_response_is_never_repeated_in_another_session() {
     let mut harness = Harness::open();
     harness.write(1);
     let first = tag_of(&harness.frame(1)[0].1);
@@ -304,7 +304,7 @@ fn a_write_without_an_answer_is_never_repeated_in_another_session() {
     assert_eq!(harness.tracker.open_session(), None);
     let (id, again) = harness.frame(2).remove(0);
     assert_eq!((tag_of(&again).session, tag_of(&again).number), (first.session, first.number));
-    harness.answer(2, id, expired());
+    harness.respond(2, id, expired());
     assert!(matches!(harness.outcome(), Err(ClientError::Unknown { .. })));
     assert!(harness.frame(2).is_empty());
 }
@@ -322,7 +322,7 @@ fn the_first_write_after_a_freeze_reports_lost_ephemeral_keys_once() {
     harness.write(2);
     harness.open_on(1);
     let (id, _) = harness.frame(1).remove(0);
-    harness.answer(1, id, written());
+    harness.respond(1, id, written());
     assert_eq!(harness.outcome(), Ok(written()));
 }
 
@@ -333,8 +333,8 @@ fn all_writes_that_counted_on_a_lost_ephemeral_key_fail() {
     harness.write(2);
     let sent = harness.frame(1);
     harness.write(3);
-    harness.answer(1, sent[0].0, expired());
-    harness.answer(1, sent[1].0, expired());
+    harness.respond(1, sent[0].0, expired());
+    harness.respond(1, sent[1].0, expired());
     let mut outcomes = harness.outcomes();
     outcomes.sort_by_key(|(name, _)| *name);
     assert_eq!(outcomes, [1, 2, 3].map(|name| (name, Err(ClientError::SessionExpired))));
@@ -355,7 +355,7 @@ fn an_ephemeral_write_in_a_session_that_was_given_up_is_no_success() {
     let sent = harness.frame(2);
     assert!(matches!(command_of(&sent[0].1), Command::PutEphemeral { .. }));
     assert!(matches!(command_of(&sent[1].1), Command::CloseSession { .. }));
-    harness.answer(2, sent[0].0, written());
+    harness.respond(2, sent[0].0, written());
     assert!(matches!(harness.outcome(), Err(ClientError::Unknown { .. })));
 }
 
@@ -379,7 +379,7 @@ fn an_idle_session_acknowledges_its_last_reply_once() {
     let id = harness.frame(1)[0].0;
     harness.advance(ACK_DELAY);
     assert!(harness.frame(1).is_empty(), "the session is not idle");
-    harness.answer(1, id, written());
+    harness.respond(1, id, written());
     harness.advance(ACK_DELAY - Duration::from_millis(1));
     assert!(harness.frame(1).is_empty());
     harness.advance(Duration::from_millis(1));
@@ -421,15 +421,15 @@ fn numbers_stay_within_the_replies_that_the_cluster_keeps() {
     assert_eq!(sent.len() as u64, SESSION_NUMBERS_MAX);
     let lowest = tag_of(&sent[0].1).number;
     for (id, _) in &sent[1..] {
-        harness.answer(1, *id, written());
+        harness.respond(1, *id, written());
     }
     assert!(harness.frame(1).is_empty() && !harness.tracker.is_ready(), "the lowest number is unanswered");
     // Its retry may be sent; further writes follow once it is answered.
-    harness.answer(1, sent[0].0, rejected(ErrorCode::UnknownOutcome));
+    harness.respond(1, sent[0].0, rejected(ErrorCode::UnknownOutcome));
     harness.advance(Duration::from_millis(100));
     let (id, request) = harness.frame(1).remove(0);
     assert_eq!(tag_of(&request).number, lowest);
-    harness.answer(1, id, written());
+    harness.respond(1, id, written());
     assert!(harness.tracker.is_ready());
     let next = tag_of(&harness.frame(1)[0].1);
     assert_eq!((next.number, next.acked_below), (lowest + SESSION_NUMBERS_MAX, lowest + SESSION_NUMBERS_MAX));
@@ -465,7 +465,7 @@ fn a_request_cancelled_after_it_was_sent_is_acknowledged_and_not_retried() {
     harness.write(1);
     let cancelled_id = harness.frame(1)[0].0;
     harness.cancelled.lock().unwrap().insert(1);
-    harness.answer(1, cancelled_id, rejected(ErrorCode::TooBusy));
+    harness.respond(1, cancelled_id, rejected(ErrorCode::TooBusy));
     harness.advance(ACK_DELAY / 2);
     assert!(harness.frame(1).is_empty(), "a cancelled request is not sent again");
     harness.write(2);
@@ -483,7 +483,7 @@ fn a_link_carries_no_more_requests_than_the_nodes_window() {
     let sent = harness.tracker.next_frame(1, 2, now).requests;
     assert_eq!(sent.len(), 2);
     assert!(harness.tracker.next_frame(1, 2, now).requests.is_empty());
-    harness.answer(1, sent[0].id, written());
+    harness.respond(1, sent[0].id, written());
     assert_eq!(harness.tracker.next_frame(1, 2, now).requests.len(), 1);
     assert_eq!(harness.tracker.in_flight(1), 2);
 }
@@ -509,11 +509,11 @@ fn if_no_session_can_be_opened_the_waiting_writes_fail() {
     let mut harness = Harness::new();
     harness.write(1);
     let id = harness.frame(1)[0].0;
-    harness.answer(1, id, rejected(ErrorCode::Unsupported));
+    harness.respond(1, id, rejected(ErrorCode::Unsupported));
     assert!(matches!(harness.outcome(), Err(ClientError::NotApplied { .. })));
     harness.write(2);
     let id = harness.frame(1)[0].0;
-    harness.answer(1, id, Answer::Reply(Reply::SessionFull { limit: SessionLimit::SessionsOfClient { max: 7 } }));
+    harness.respond(1, id, Response::Reply(Reply::SessionFull { limit: SessionLimit::SessionsOfClient { max: 7 } }));
     let error = harness.outcome().unwrap_err().to_string();
     assert!(error.contains("7 sessions of this client") && error.contains("end unused ones"), "{error}");
 }
@@ -562,7 +562,7 @@ fn deadlines_of_completed_requests_do_not_accumulate_behind_a_slow_request() {
     for name in 1..=200 {
         harness.write(name);
         let (id, _) = harness.frame(1).remove(0);
-        harness.answer(1, id, written());
+        harness.respond(1, id, written());
         harness.advance(Duration::ZERO);
     }
     assert!(harness.tracker.stored_deadlines() < 100);

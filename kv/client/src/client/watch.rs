@@ -90,8 +90,8 @@ impl Watch {
         let mut watch = Watch { changes, position: WatchPosition::before(1), read_through, task };
         watch.position = match timeout(start_timeout, started).await {
             Ok(Ok(started)) => started?,
-            Ok(Err(_)) => return Err(ClientError::NoAnswer { reason: CLOSED.to_owned() }),
-            Err(_) => return Err(ClientError::NoAnswer { reason: "no node started the watch".to_owned() }),
+            Ok(Err(_)) => return Err(ClientError::NoResponse { reason: CLOSED.to_owned() }),
+            Err(_) => return Err(ClientError::NoResponse { reason: "no node started the watch".to_owned() }),
         };
         Ok(watch)
     }

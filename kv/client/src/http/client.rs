@@ -14,7 +14,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::call::{Call, Retry};
-use super::endpoints::{Answer, Endpoints};
+use super::endpoints::{Endpoints, Success};
 use super::session::Tag;
 use crate::error::HttpError;
 use crate::protocol::{
@@ -126,7 +126,7 @@ impl HttpClient {
         let mut path_and_query = key_path(key)?;
         push_parameter(&mut path_and_query, CONSISTENCY_PARAMETER, options.consistency.as_str().as_bytes());
         match self.endpoints.send(&read(path_and_query, options.timeout)).await {
-            Ok(answer) => value_of(answer).map(Some),
+            Ok(response) => value_of(response).map(Some),
             Err(error) if error.code() == Some(ErrorCode::NotFound) => Ok(None),
             Err(error) => Err(error),
         }
@@ -271,16 +271,16 @@ pub(crate) fn push_parameter(path_and_query: &mut String, name: &str, value: &[u
     let _ok = write!(path_and_query, "{separator}{name}={}", percent_encode(value, ENCODED));
 }
 
-pub(crate) fn json_of<R: DeserializeOwned>(answer: &Answer) -> Result<R, HttpError> {
-    serde_json::from_slice(&answer.body).map_err(|error| invalid(answer, error.to_string()))
+pub(crate) fn json_of<R: DeserializeOwned>(response: &Success) -> Result<R, HttpError> {
+    serde_json::from_slice(&response.body).map_err(|error| invalid(response, error.to_string()))
 }
 
-fn value_of(answer: Answer) -> Result<Value, HttpError> {
+fn value_of(response: Success) -> Result<Value, HttpError> {
     let number = |name: &str| {
-        number_in(&answer.headers, name).ok_or_else(|| invalid(&answer, format!("header {name} is not a number")))
+        number_in(&response.headers, name).ok_or_else(|| invalid(&response, format!("header {name} is not a number")))
     };
     let (version, mod_revision, revision) = (number(VERSION_HEADER)?, number(ETAG.as_str())?, number(REVISION_HEADER)?);
-    Ok(Value { value: answer.body, version, mod_revision, revision })
+    Ok(Value { value: response.body, version, mod_revision, revision })
 }
 
 /// Parses a header as a number, with or without quotes.
@@ -288,6 +288,6 @@ fn number_in(headers: &HeaderMap, name: &str) -> Option<u64> {
     headers.get(name)?.to_str().ok()?.trim_matches('"').parse().ok()
 }
 
-fn invalid(answer: &Answer, reason: String) -> HttpError {
-    HttpError::InvalidReply { endpoint: answer.endpoint.clone(), reason }
+fn invalid(response: &Success, reason: String) -> HttpError {
+    HttpError::InvalidReply { endpoint: response.endpoint.clone(), reason }
 }

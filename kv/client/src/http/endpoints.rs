@@ -43,7 +43,7 @@ use tokio::time::Instant;
 
 use super::call::{AUTH_PATH, Call, Retry};
 use super::connector::{Connector, Endpoint, not_sent};
-use super::failures::{Failures, millis, on_error_answer, on_lost_answer};
+use super::failures::{Failures, millis, on_error_response, on_lost_response};
 use super::liveness::{Liveness, PROBE_DELAY, PROBE_INTERVAL_MAX, PROBE_PATH};
 use crate::Credentials;
 use crate::backoff::{Backoff, random};
@@ -54,7 +54,7 @@ use crate::tls::ClientTls;
 /// The delay before all endpoints are tried again.
 pub(crate) const ROUND_BACKOFF: Backoff = Backoff { min: Duration::from_millis(20), max: Duration::from_secs(1) };
 /// The maximum size of a response body.
-const ANSWER_BYTES_MAX: usize = 32 << 20;
+const RESPONSE_BYTES_MAX: usize = 32 << 20;
 /// The shortest time to wait for one endpoint while others could be tried.
 const ATTEMPT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// Replaces timeouts beyond the range of the clock.
@@ -65,13 +65,13 @@ const IDLE_CONNECTIONS_MAX: usize = 256;
 
 /// A successful response.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct Success {
     pub(crate) endpoint: String,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
 }
 
-pub(crate) enum NoAnswer {
+pub(crate) enum NoResponse {
     NotSent(String),
     Lost(String),
 }
@@ -109,13 +109,13 @@ impl Endpoints {
     }
 
     /// Tries endpoints until one responds or the timeout expires.
-    pub(crate) async fn send(&self, call: &Call) -> Result<Answer, HttpError> {
+    pub(crate) async fn send(&self, call: &Call) -> Result<Success, HttpError> {
         self.send_with(call, read_body).await
     }
 
     /// Tries each endpoint once. This suits slow requests, whose long timeout should not be spent on repeating a
     /// rejected request.
-    pub(crate) async fn send_once(&self, call: &Call) -> Result<Answer, HttpError> {
+    pub(crate) async fn send_once(&self, call: &Call) -> Result<Success, HttpError> {
         let deadline = Instant::now().checked_add(call.timeout).unwrap_or_else(|| Instant::now() + TIMEOUT_MAX);
         let mut failures = Failures::default();
         match self.round(call, deadline, &mut failures, &read_body).await {
@@ -146,7 +146,7 @@ impl Endpoints {
     async fn send_with<R>(
         &self,
         call: &Call,
-        take: impl AsyncFn(String, HeaderMap, Incoming) -> Result<R, NoAnswer>,
+        take: impl AsyncFn(String, HeaderMap, Incoming) -> Result<R, NoResponse>,
     ) -> Result<R, HttpError> {
         let deadline = Instant::now().checked_add(call.timeout).unwrap_or_else(|| Instant::now() + TIMEOUT_MAX);
         let mut failures = Failures::default();
@@ -169,7 +169,7 @@ impl Endpoints {
         call: &Call,
         deadline: Instant,
         failures: &mut Failures,
-        take: &impl AsyncFn(String, HeaderMap, Incoming) -> Result<R, NoAnswer>,
+        take: &impl AsyncFn(String, HeaderMap, Incoming) -> Result<R, NoResponse>,
     ) -> Option<Result<R, HttpError>> {
         let first = self.preferred.load(Ordering::Relaxed);
         let mut available = false;
@@ -186,29 +186,29 @@ impl Endpoints {
                 outcome = tokio::time::timeout_at(until, self.try_endpoint(endpoint, call, until, take)) => outcome,
                 () = self.wait_to_abandon(at, call, failures.silent_nodes) => {
                     failures.silent_nodes += 1;
-                    Ok(Err(NoAnswer::Lost("the node is silent".to_owned())))
+                    Ok(Err(NoResponse::Lost("the node is silent".to_owned())))
                 }
             };
             if matches!(outcome, Ok(Ok(_))) {
                 self.liveness.on_response(at);
             }
             match outcome {
-                Ok(Ok(Ok(answer))) => {
+                Ok(Ok(Ok(response))) => {
                     self.preferred.store(at, Ordering::Relaxed);
-                    return Some(Ok(answer));
+                    return Some(Ok(response));
                 }
                 Ok(Ok(Err(error))) => {
                     available |= error.code() != Some(ErrorCode::NoQuorum);
                     failures.record_time(&error, asked.elapsed());
-                    if let Some(error) = on_error_answer(error, call.retry, failures) {
+                    if let Some(error) = on_error_response(error, call.retry, failures) {
                         self.preferred.store(at, Ordering::Relaxed);
                         return Some(Err(error));
                     }
                 }
-                Ok(Err(NoAnswer::NotSent(reason))) => failures.tried.push(format!("{endpoint}: {reason}")),
-                Ok(Err(NoAnswer::Lost(reason))) => {
+                Ok(Err(NoResponse::NotSent(reason))) => failures.tried.push(format!("{endpoint}: {reason}")),
+                Ok(Err(NoResponse::Lost(reason))) => {
                     available = true;
-                    if let Some(error) = on_lost_answer(format!("{endpoint}: {reason}"), call.retry, failures) {
+                    if let Some(error) = on_lost_response(format!("{endpoint}: {reason}"), call.retry, failures) {
                         return Some(Err(error));
                     }
                 }
@@ -216,7 +216,7 @@ impl Endpoints {
                 Err(_) => {
                     (available, failures.timed_out) = (true, true);
                     let reason = format!("no response within {} ms", millis(until - asked));
-                    if let Some(error) = on_lost_answer(reason, call.retry, failures) {
+                    if let Some(error) = on_lost_response(reason, call.retry, failures) {
                         return Some(Err(error));
                     }
                 }
@@ -276,8 +276,8 @@ impl Endpoints {
         endpoint: &Endpoint,
         call: &Call,
         until: Instant,
-        take: &impl AsyncFn(String, HeaderMap, Incoming) -> Result<R, NoAnswer>,
-    ) -> Result<Result<R, HttpError>, NoAnswer> {
+        take: &impl AsyncFn(String, HeaderMap, Incoming) -> Result<R, NoResponse>,
+    ) -> Result<Result<R, HttpError>, NoResponse> {
         let mut response = self.exchange(endpoint, call, until).await?;
         let leader = leader_in(&response, endpoint);
         // Follow only one redirect: leadership may be moving.
@@ -289,18 +289,23 @@ impl Endpoints {
         if head.status.is_success() {
             return take(from, head.headers, body).await.map(Ok);
         }
-        let answer = read_body(from, head.headers, body).await?;
-        Ok(Err(HttpError::from_answer(head.status.as_u16(), &answer.body)))
+        let outcome = read_body(from, head.headers, body).await?;
+        Ok(Err(HttpError::from_response(head.status.as_u16(), &outcome.body)))
     }
 
-    async fn exchange(&self, endpoint: &Endpoint, call: &Call, until: Instant) -> Result<Response<Incoming>, NoAnswer> {
+    async fn exchange(
+        &self,
+        endpoint: &Endpoint,
+        call: &Call,
+        until: Instant,
+    ) -> Result<Response<Incoming>, NoResponse> {
         if (self.credentials.is_some() || call.path_and_query == AUTH_PATH) && !endpoint.may_get_secrets() {
             let reason = "passwords and tokens need HTTPS: add --tls-dir, or write http:// to send them in the clear";
-            return Err(NoAnswer::NotSent(reason.to_owned()));
+            return Err(NoResponse::NotSent(reason.to_owned()));
         }
-        let mut request = request(endpoint, call, until).map_err(|error| NoAnswer::NotSent(error.to_string()))?;
+        let mut request = request(endpoint, call, until).map_err(|error| NoResponse::NotSent(error.to_string()))?;
         if let Some(credentials) = &self.credentials {
-            let invalid = |_| NoAnswer::NotSent("the token contains control characters".to_owned());
+            let invalid = |_| NoResponse::NotSent("the token contains control characters".to_owned());
             request
                 .headers_mut()
                 .insert(AUTHORIZATION, HeaderValue::try_from(credentials.to_header()).map_err(invalid)?);
@@ -308,10 +313,10 @@ impl Endpoints {
         // The connection pool repeats a request only if a pooled connection was closed before any byte was sent.
         self.client.request(request).await.map_err(|error| {
             if let Some(reason) = not_sent(&error) {
-                return NoAnswer::NotSent(reason.to_owned());
+                return NoResponse::NotSent(reason.to_owned());
             }
             let reason = root_cause(&error);
-            if error.is_connect() { NoAnswer::NotSent(reason) } else { NoAnswer::Lost(reason) }
+            if error.is_connect() { NoResponse::NotSent(reason) } else { NoResponse::Lost(reason) }
         })
     }
 }
@@ -323,10 +328,10 @@ fn leader_in(response: &Response<Incoming>, from: &Endpoint) -> Option<Endpoint>
 }
 
 /// Reads the whole body.
-async fn read_body(endpoint: String, headers: HeaderMap, body: Incoming) -> Result<Answer, NoAnswer> {
-    let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
-    let body = body.map_err(|error| NoAnswer::Lost(root_cause(&*error)))?.to_bytes();
-    Ok(Answer { endpoint, headers, body })
+async fn read_body(endpoint: String, headers: HeaderMap, body: Incoming) -> Result<Success, NoResponse> {
+    let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
+    let body = body.map_err(|error| NoResponse::Lost(root_cause(&*error)))?.to_bytes();
+    Ok(Success { endpoint, headers, body })
 }
 
 /// Builds a request that asks the node to respond within 90% of the time left before `until`. The rest allows for

@@ -64,13 +64,13 @@ impl Failures {
 }
 
 /// Handles an error response. Returns the final error, or `None` to try the next endpoint.
-pub(super) fn on_error_answer(error: HttpError, retry: Retry, failures: &mut Failures) -> Option<HttpError> {
+pub(super) fn on_error_response(error: HttpError, retry: Retry, failures: &mut Failures) -> Option<HttpError> {
     let status = if let HttpError::Api { status, .. } = error { Some(status) } else { None };
     match (status, retry) {
         // The transfer was attempted. Another attempt would block writes again, so the caller decides.
         _ if error.code() == Some(TransferFailed) => return Some(error),
         (Some(307 | 503 | 429), _) | (Some(504), Retry::Safe) => failures.rejection = Some(error),
-        (Some(504), _) => return on_lost_answer(without_advice(&error.to_string()).to_owned(), retry, failures),
+        (Some(504), _) => return on_lost_response(without_advice(&error.to_string()).to_owned(), retry, failures),
         _ if error.code() == Some(VersionMismatch) => return Some(error),
         // This response says nothing about an earlier copy, which may have been applied.
         _ => {
@@ -87,7 +87,7 @@ pub(super) fn on_error_answer(error: HttpError, retry: Retry, failures: &mut Fai
 }
 
 /// Handles a lost response. Returns the final error, or `None` to try the next endpoint.
-pub(super) fn on_lost_answer(reason: String, retry: Retry, failures: &mut Failures) -> Option<HttpError> {
+pub(super) fn on_lost_response(reason: String, retry: Retry, failures: &mut Failures) -> Option<HttpError> {
     match retry {
         Retry::Safe => failures.tried.push(reason),
         Retry::Unsafe => return Some(HttpError::Unknown { reason }),

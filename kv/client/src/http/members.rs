@@ -54,17 +54,17 @@ impl HttpClient {
         let instead_of_late_leader = async {
             sleep(LEADER_WAIT).await;
             let since = Instant::now();
-            let answer = self.endpoints.send_once(&to_any_node).await;
+            let response = self.endpoints.send_once(&to_any_node).await;
             sleep(2 * since.elapsed()).await;
-            answer
+            response
         };
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
-            answer = self.endpoints.send_once(&to_leader) => answer,
-            Ok(answer) = instead_of_late_leader => Ok(answer),
+            response = self.endpoints.send_once(&to_leader) => response,
+            Ok(response) = instead_of_late_leader => Ok(response),
         };
-        match answer {
-            Ok(answer) => json_of(&answer),
+        match response {
+            Ok(response) => json_of(&response),
             Err(_) => json_of(&self.endpoints.send(&to_any_node).await?),
         }
     }
@@ -110,7 +110,7 @@ impl HttpClient {
         let removed =
             self.endpoints.send(&Call::idempotent(Method::DELETE, format!("{MEMBERS_PATH}/{id}"), timeout)).await;
         match removed {
-            Ok(answer) => json_of(&answer).map(Removal::Done),
+            Ok(response) => json_of(&response).map(Removal::Done),
             Err(error) if error.code() == Some(ErrorCode::NotFound) => Ok(Removal::NoMember),
             Err(error) => Err(error),
         }

@@ -54,7 +54,7 @@ pub(crate) struct Tag {
 
 impl Drop for Tag {
     fn drop(&mut self) {
-        self.numbers.lock().answered(self.number);
+        self.numbers.lock().responded(self.number);
     }
 }
 

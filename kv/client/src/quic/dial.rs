@@ -262,7 +262,7 @@ async fn delay(duration: Duration) {
 }
 
 fn late(address: &str) -> DialError {
-    DialError::Unreachable(format!("{address} did not answer"))
+    DialError::Unreachable(format!("{address} did not respond"))
 }
 
 fn failed(address: &str, error: impl Display) -> DialError {

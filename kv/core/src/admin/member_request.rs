@@ -81,7 +81,7 @@ impl CheckedRequest {
             return Err(no_such_member(replaced));
         }
         match self.body.expect_version.filter(|expected| *expected != current.version) {
-            Some(expected) => Err(Error::Log(Rejection::MembershipChanged { expected, present: current.version })),
+            Some(expected) => Err(Error::Log(Rejection::MembershipChanged { expected, current: current.version })),
             None => Ok(changes),
         }
     }

@@ -148,8 +148,8 @@ impl Passwords {
             if is_right {
                 let mut verified = verified.write();
                 if verified.len() >= super::changes::USERS_MAX {
-                    let present = state.users.values().filter_map(|user| user.password);
-                    *verified = present.filter_map(|stored| verified.remove_entry(&stored.hash)).collect();
+                    let current = state.users.values().filter_map(|user| user.password);
+                    *verified = current.filter_map(|stored| verified.remove_entry(&stored.hash)).collect();
                 }
                 verified.entry(hash).or_insert_with(|| Verified { tag, addresses: VecDeque::new() }).tag = tag;
             }

@@ -28,24 +28,24 @@ const FRAMES: Encoder = Encoder {
 const STEP_TIMEOUT: Duration = Duration::from_secs(20);
 const LARGE: usize = 1 << 20;
 
-struct Node {
+struct WatchFixture {
     log: Arc<FakeLog>,
     service: Arc<Service>,
 }
 
-impl Node {
-    fn new() -> Node {
-        Node::with_election_timeout(Duration::from_secs(60))
+impl WatchFixture {
+    fn new() -> WatchFixture {
+        WatchFixture::with_election_timeout(Duration::from_secs(60))
     }
 
-    fn with_election_timeout(election_timeout: Duration) -> Node {
+    fn with_election_timeout(election_timeout: Duration) -> WatchFixture {
         let log = FakeLog::alone();
         log.machine.lock().limit_change_log(1 << 30);
         let service = log.service_with(|parts| {
             (parts.settings.election_timeout, parts.settings.memory) =
                 (election_timeout, MemoryBudget::from_mb(512, 1024));
         });
-        Node { log, service }
+        WatchFixture { log, service }
     }
 
     async fn run(&self, command: Command) {
@@ -78,7 +78,7 @@ fn decode(frame: &Bytes) -> (Vec<u64>, u64) {
 #[tokio::test]
 async fn pages_for_clients_that_do_not_read_stay_within_the_limit_of_the_node() {
     const CLIENTS: usize = 100;
-    let node = Node::new();
+    let node = WatchFixture::new();
     for client in 0..CLIENTS {
         node.put(&format!("{client:03}"), LARGE).await;
     }
@@ -111,7 +111,7 @@ async fn pages_for_clients_that_do_not_read_stay_within_the_limit_of_the_node() 
 
 #[tokio::test]
 async fn watchers_at_the_same_position_share_their_page() {
-    let node = Node::new();
+    let node = WatchFixture::new();
     node.put("k", LARGE).await;
     let mut pages = Vec::new();
     // Without sharing, the later watchers would wait for memory.
@@ -124,7 +124,7 @@ async fn watchers_at_the_same_position_share_their_page() {
 
 #[tokio::test]
 async fn a_large_transaction_comes_in_parts_and_can_be_resumed_after_each() {
-    let node = Node::new();
+    let node = WatchFixture::new();
     node.put("k", 1).await;
     let txn = (0..5).fold(Txn::new(), |txn, key| txn.then(Operation::put(format!("k{key}"), vec![b'x'; LARGE])));
     node.run(Command::Txn(txn)).await;
@@ -152,7 +152,7 @@ async fn a_large_transaction_comes_in_parts_and_can_be_resumed_after_each() {
 
 #[tokio::test]
 async fn a_quiet_watch_sends_its_progress_after_many_bytes_elsewhere() {
-    let node = Node::new();
+    let node = WatchFixture::new();
     let mut watcher = node.watch("quiet", WatchPosition::before(1)).await.unwrap();
     for round in 1..=3 {
         for _ in 0..5 {
@@ -166,7 +166,7 @@ async fn a_quiet_watch_sends_its_progress_after_many_bytes_elsewhere() {
 
 #[tokio::test]
 async fn a_partitioned_node_ends_its_watches_and_starts_none() {
-    let node = Node::with_election_timeout(Duration::from_millis(50));
+    let node = WatchFixture::with_election_timeout(Duration::from_millis(50));
     let mut watcher = node.watch("k", WatchPosition::before(1)).await.unwrap();
     let fail = |count| {
         let rejections = (0..count).map(|_| Outcome::Error(Rejection::NoLeader.into()));
@@ -182,7 +182,7 @@ async fn a_partitioned_node_ends_its_watches_and_starts_none() {
 
 #[tokio::test]
 async fn a_compaction_rejects_new_watches_of_earlier_revisions_but_ends_no_watch() {
-    let node = Node::new();
+    let node = WatchFixture::new();
     let mut running = node.watch("k", WatchPosition::before(1)).await.unwrap();
     for _ in 0..3 {
         node.put("k", 1).await;
@@ -199,7 +199,7 @@ async fn a_compaction_rejects_new_watches_of_earlier_revisions_but_ends_no_watch
 
 #[tokio::test]
 async fn an_overloaded_node_tells_a_new_watch_that_it_is_busy() {
-    let node = Node::new();
+    let node = WatchFixture::new();
     node.log.outcomes.lock().push_back(Outcome::Error(Rejection::Busy.into()));
     let started = node.service.watch().start(anonymous(), KeyRange::default(), None, FRAMES).await;
     assert_eq!(started.map(drop), Err(Error::Log(Rejection::Busy)));
@@ -207,7 +207,7 @@ async fn an_overloaded_node_tells_a_new_watch_that_it_is_busy() {
 
 #[tokio::test]
 async fn a_position_of_another_cluster_is_rejected() {
-    let node = Node::new();
+    let node = WatchFixture::new();
     node.put("k", 1).await;
     let mut watcher = node.watch("k", WatchPosition::before(1)).await.unwrap();
     watcher.next().await.unwrap();
@@ -222,7 +222,7 @@ async fn a_position_of_another_cluster_is_rejected() {
 
 #[tokio::test(start_paused = true)]
 async fn a_quiet_watcher_skips_revisions_that_the_node_has_removed_since() {
-    let node = Node::new();
+    let node = WatchFixture::new();
     node.log.machine.lock().limit_change_log(1);
     let mut watcher = node.watch("quiet", WatchPosition::before(1)).await.unwrap();
     let writes = async {

@@ -138,18 +138,18 @@ mod tests {
     use crate::testing::{FakeLog, Outcome};
     use crate::write::queue::WriteQueue;
 
-    struct Node {
+    struct SessionFixture {
         log: Arc<FakeLog>,
         writer: Arc<Writer>,
         queue: Arc<WriteQueue>,
     }
 
-    impl Node {
+    impl SessionFixture {
         /// Starts a node with an open session, and with the key at version 1.
-        async fn start() -> Node {
+        async fn start() -> SessionFixture {
             let log = FakeLog::alone();
             let service = log.service();
-            let node = Node { log, writer: service.writer.clone(), queue: WriteQueue::with_retries() };
+            let node = SessionFixture { log, writer: service.writer.clone(), queue: WriteQueue::with_retries() };
             assert!(matches!(node.put([]).await, Response::Done(Ok(_))));
             node
         }
@@ -183,7 +183,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_write_without_a_reply_is_repeated_and_applied_once() {
-        let node = Node::start().await;
+        let node = SessionFixture::start().await;
         let response = node.put([lost(), Outcome::AppliedUnknown, Outcome::AppliedUnknown]).await;
         let Response::Done(Ok(reply)) = response else { panic!("{response:?}") };
         assert_eq!(outcome_in(reply).unwrap().revision, 3);
@@ -192,7 +192,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_rejection_is_definite_only_if_every_copy_got_a_reply() {
-        let node = Node::start().await;
+        let node = SessionFixture::start().await;
         let rejected = || Outcome::Error(Rejection::NoLeader.into());
         assert!(matches!(
             node.put([Outcome::AppliedUnknown, rejected()]).await,
@@ -204,7 +204,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_write_in_doubt_never_moves_to_another_session() {
-        let node = Node::start().await;
+        let node = SessionFixture::start().await;
         node.end_session();
         assert!(matches!(node.put([]).await, Response::Done(Ok(_))));
         node.end_session();
@@ -214,7 +214,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_write_in_doubt_is_not_submitted_anew_for_other_users() {
-        let node = Node::start().await;
+        let node = SessionFixture::start().await;
         node.change_users();
         assert_eq!(node.put([]).await, Response::NotExecuted);
         node.change_users();
@@ -224,13 +224,13 @@ mod tests {
 
     #[tokio::test]
     async fn the_node_opens_its_sessions_with_the_capacity_for_nodes() {
-        let node = Node::start().await;
+        let node = SessionFixture::start().await;
         assert_eq!(node.log.kv.open_sessions(None, 1).sessions[0].session.owner(), SessionOwner::Node);
     }
 
     #[tokio::test]
     async fn waiting_writes_share_an_entry() {
-        let node = Node::start().await;
+        let node = SessionFixture::start().await;
         join_all((0..20).map(|_| node.put([]))).await;
         assert_eq!((node.log.batches.lock().pop(), node.version()), (Some(20), 21));
     }

@@ -15,7 +15,7 @@ use crate::Client;
 use crate::test_node::TestNode;
 
 /// A node with the users `root`, `ada` and `bob`. `root` is an admin, and the others have the empty role `app`.
-struct Node {
+struct AuthFixture {
     test: TestNode,
     service: AuthService,
 }
@@ -33,14 +33,14 @@ fn permission(granted: Type, key: &'static [u8], range_end: &'static [u8]) -> pb
     pb::Permission { perm_type: granted.into(), key: Bytes::from(key), range_end: Bytes::from(range_end) }
 }
 
-impl Node {
-    fn blank() -> Node {
+impl AuthFixture {
+    fn blank() -> AuthFixture {
         let test = TestNode::new();
-        Node { service: AuthService::new(test.store.clone()), test }
+        AuthFixture { service: AuthService::new(test.store.clone()), test }
     }
 
-    async fn enabled() -> Node {
-        let node = Node::blank();
+    async fn enabled() -> AuthFixture {
+        let node = AuthFixture::blank();
         node.add_role("app").await.unwrap();
         for (user, role) in [("root", "root"), ("ada", "app"), ("bob", "app")] {
             node.add_user(user).await.unwrap();
@@ -119,7 +119,7 @@ impl Node {
 
 #[tokio::test]
 async fn a_change_of_a_role_gives_all_its_users_exactly_its_rights_in_one_entry() {
-    let node = Node::enabled().await;
+    let node = AuthFixture::enabled().await;
     for (granted, rights) in
         [(Type::Readwrite, (true, true)), (Type::Write, (false, true)), (Type::Read, (true, false))]
     {
@@ -139,7 +139,7 @@ async fn a_change_of_a_role_gives_all_its_users_exactly_its_rights_in_one_entry(
 
 #[tokio::test]
 async fn only_a_range_that_is_a_prefix_can_be_granted() {
-    let node = Node::enabled().await;
+    let node = AuthFixture::enabled().await;
     let read = |key: &'static [u8], range_end: &'static [u8]| permission(Type::Read, key, range_end);
     for other in [read(b"a", b""), read(b"a", b"c"), read(b"a", b"\0"), read(b"a/", b"b")] {
         let expected = (Code::InvalidArgument, RoleError::NotAPrefix.to_string());
@@ -156,7 +156,7 @@ async fn only_a_range_that_is_a_prefix_can_be_granted() {
 
 #[tokio::test]
 async fn enabling_authentication_needs_an_admin_who_can_log_in_and_the_last_admin_keeps_its_role() {
-    let node = Node::blank();
+    let node = AuthFixture::blank();
     assert_eq!(failure(node.enable("root").await), precondition("root user does not exist"));
     node.add_user("root").await.unwrap();
     assert_eq!(failure(node.enable("root").await), precondition("root user does not have root role"));
@@ -175,7 +175,7 @@ async fn enabling_authentication_needs_an_admin_who_can_log_in_and_the_last_admi
 
 #[tokio::test]
 async fn a_user_reads_only_its_own_roles_and_changes_none() {
-    let node = Node::enabled().await;
+    let node = AuthFixture::enabled().await;
     assert_eq!(node.roles("ada", "ada").await.unwrap(), ["app"]);
     assert!(node.permissions("ada", "app").await.unwrap().is_empty());
     for denial in [
@@ -193,7 +193,7 @@ async fn a_user_reads_only_its_own_roles_and_changes_none() {
 
 #[tokio::test]
 async fn native_changes_neither_lose_nor_hide_the_rights_from_named_roles() {
-    let node = Node::enabled().await;
+    let node = AuthFixture::enabled().await;
     node.permit("root", permission(Type::Read, b"a/", b"a0")).await.unwrap();
     let roles = vec![UserRole::Read];
     let grant = AuthRequest::Grant { user: "ada".into(), roles: roles.clone(), prefix: "b/".into() };
@@ -210,7 +210,7 @@ async fn native_changes_neither_lose_nor_hide_the_rights_from_named_roles() {
 
 #[tokio::test]
 async fn conflicts_have_the_errors_of_etcd_and_a_user_has_at_most_eight_named_roles() {
-    let node = Node::enabled().await;
+    let node = AuthFixture::enabled().await;
     assert_eq!(failure(node.add_user("ada").await), precondition("user name already exists"));
     assert_eq!(failure(node.add_role("app").await), precondition("role name already exists"));
     assert_eq!(failure(node.grant_role("eve", "app").await), precondition("user name not found"));
@@ -227,7 +227,7 @@ async fn conflicts_have_the_errors_of_etcd_and_a_user_has_at_most_eight_named_ro
 async fn a_known_client_may_use_its_lease_only_while_a_named_role_covers_its_keys() {
     use kv_api::mvcc::{Command, LeaseCommand, LeaseId, Op, Put};
 
-    let node = Node::enabled().await;
+    let node = AuthFixture::enabled().await;
     // With this permission the user may always use some lease, so the state machine decides.
     node.permit("root", permission(Type::Write, b"b/", b"b0")).await.unwrap();
     node.permit("root", permission(Type::Write, b"a/", b"a0")).await.unwrap();

@@ -130,7 +130,7 @@ mod tests {
             (RequestError::Unknown { waited_ms: 1 }, Code::Unknown, 504),
             (RequestError::Stopped { reason: "shutdown".into() }, Code::Unknown, 504),
             (Rejection::NoLeader.into(), Code::Unavailable, 503),
-            (Rejection::NoLiveMajority { voters: 1, answering: 0 }.into(), Code::FailedPrecondition, 400),
+            (Rejection::NoLiveMajority { voters: 1, responding: 0 }.into(), Code::FailedPrecondition, 400),
         ] {
             *node.log.change_failure.lock() = Some(failure.clone());
             let error = change(&node.client, MemberCall::Remove { id: 2 }).await.unwrap_err();

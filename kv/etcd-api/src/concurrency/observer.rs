@@ -51,9 +51,9 @@ impl Observer {
                 });
             }
             self.queues.store.wait_for_revision(self.next_revision).await?;
-            let present = self.queues.store.revision();
+            let current = self.queues.store.revision();
             self.read_events().await?;
-            if self.unsent.is_empty() && self.next_revision > present {
+            if self.unsent.is_empty() && self.next_revision > current {
                 self.queues.pause().await;
             }
         }

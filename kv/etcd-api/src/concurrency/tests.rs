@@ -21,7 +21,7 @@ use crate::test_node::{CONTACT_INTERVAL, TestNode};
 type Call<R> = JoinHandle<Result<R, Status>>;
 type Values = <ElectionService as Election>::ObserveStream;
 
-struct Node {
+struct LockFixture {
     test: TestNode,
     locks: Arc<LockService>,
     elections: Arc<ElectionService>,
@@ -32,14 +32,14 @@ async fn until_idle() {
     tokio::time::sleep(Duration::from_secs(1)).await;
 }
 
-impl Node {
-    fn new() -> Node {
+impl LockFixture {
+    fn new() -> LockFixture {
         let test = TestNode::new();
         for lease in [1, 2, 3, 0xab, -0xab].map(LeaseId) {
             test.apply(Command::Lease(LeaseCommand::Grant { lease, ttl_s: 10 })).unwrap();
         }
         let (locks, elections) = (LockService::new(test.store.clone()), ElectionService::new(test.store.clone()));
-        Node { test, locks: locks.into(), elections: elections.into() }
+        LockFixture { test, locks: locks.into(), elections: elections.into() }
     }
 
     async fn lock(&self, lease: i64) -> Call<Bytes> {
@@ -73,8 +73,8 @@ impl Node {
     }
 
     async fn leader(&self) -> Result<Bytes, Status> {
-        let answer = self.elections.leader(self.test.request(LeaderRequest { name: "n".into() })).await?;
-        Ok(answer.into_inner().kv.unwrap().value)
+        let response = self.elections.leader(self.test.request(LeaderRequest { name: "n".into() })).await?;
+        Ok(response.into_inner().kv.unwrap().value)
     }
 
     async fn observe(&self) -> Result<Values, Status> {
@@ -99,12 +99,12 @@ fn assert_fails<R>(outcome: Result<R, Status>, text: &str) {
 }
 
 async fn received(values: &mut Values) -> Vec<Bytes> {
-    values.take_until(until_idle()).map(|answer| answer.unwrap().kv.unwrap().value).collect().await
+    values.take_until(until_idle()).map(|response| response.unwrap().kv.unwrap().value).collect().await
 }
 
 #[tokio::test(start_paused = true)]
 async fn waiters_get_the_lock_one_by_one_in_order_of_arrival() {
-    let (node, mut calls) = (Node::new(), Vec::new());
+    let (node, mut calls) = (LockFixture::new(), Vec::new());
     for lease in [3, 0xab, 1, -0xab] {
         calls.push(node.lock(lease).await);
     }
@@ -118,7 +118,7 @@ async fn waiters_get_the_lock_one_by_one_in_order_of_arrival() {
 
 #[tokio::test(start_paused = true)]
 async fn a_cancelled_waiter_leaves_and_the_next_still_waits_for_the_holder() {
-    let node = Node::new();
+    let node = LockFixture::new();
     let [holder, cancelled, last] = [node.lock(1).await, node.lock(2).await, node.lock(3).await];
     cancelled.abort();
     until_idle().await;
@@ -129,7 +129,7 @@ async fn a_cancelled_waiter_leaves_and_the_next_still_waits_for_the_holder() {
 
 #[tokio::test(start_paused = true)]
 async fn a_call_that_is_cancelled_during_its_put_removes_only_a_new_key() {
-    let node = Node::new();
+    let node = LockFixture::new();
     for keys in [0, 1] {
         let request = node.test.request(LockRequest { name: "n".into(), lease: 1 });
         assert!(node.locks.lock(request).now_or_never().is_none());
@@ -141,7 +141,7 @@ async fn a_call_that_is_cancelled_during_its_put_removes_only_a_new_key() {
 
 #[tokio::test(start_paused = true)]
 async fn a_retry_keeps_its_place_when_the_first_attempt_is_cancelled() {
-    let node = Node::new();
+    let node = LockFixture::new();
     let [holder, first, other] = [node.lock(1).await, node.lock(2).await, node.lock(3).await];
     let [retry, other_retry] = [node.lock(2).await, node.lock(3).await];
     first.abort();
@@ -156,7 +156,7 @@ async fn a_retry_keeps_its_place_when_the_first_attempt_is_cancelled() {
 
 #[tokio::test(start_paused = true)]
 async fn a_waiter_whose_lease_ends_never_gets_the_lock() {
-    let node = Node::new();
+    let node = LockFixture::new();
     let [_holder, second, third] = [node.lock(1).await, node.lock(2).await, node.lock(3).await];
     node.revoke(3);
     until_idle().await;
@@ -171,7 +171,7 @@ async fn a_waiter_whose_lease_ends_never_gets_the_lock() {
 
 #[tokio::test(start_paused = true)]
 async fn a_waiter_that_is_no_longer_a_user_fails_and_leaves_no_key() {
-    let node = Node::new();
+    let node = LockFixture::new();
     let [_holder, waiter] = [node.lock(1).await, node.lock(2).await];
     node.test.set_denied(true);
     tokio::time::sleep(Duration::from_secs(5)).await;
@@ -180,7 +180,7 @@ async fn a_waiter_that_is_no_longer_a_user_fails_and_leaves_no_key() {
 
 #[tokio::test(start_paused = true)]
 async fn a_waiter_fails_and_leaves_when_the_node_stops() {
-    let node = Node::new();
+    let node = LockFixture::new();
     // Each call is granted its own lease.
     let [_holder, waiter] = [node.lock(0).await, node.lock(0).await];
     node.test.store.service.watch().stop();
@@ -190,7 +190,7 @@ async fn a_waiter_fails_and_leaves_when_the_node_stops() {
 
 #[tokio::test(start_paused = true)]
 async fn a_waiter_that_fails_without_a_quorum_leaves_when_the_quorum_is_back() {
-    let node = Node::new();
+    let node = LockFixture::new();
     let [holder, waiter] = [node.lock(1).await, node.lock(2).await];
     node.test.set_partitioned(true);
     tokio::time::sleep(CONTACT_INTERVAL).await;
@@ -205,7 +205,7 @@ async fn a_waiter_that_fails_without_a_quorum_leaves_when_the_quorum_is_back() {
 
 #[tokio::test(start_paused = true)]
 async fn an_observer_sees_each_value_of_the_leaders_and_none_of_the_waiters() {
-    let node = Node::new();
+    let node = LockFixture::new();
     let mut values = node.observe().await.unwrap();
     assert_fails(node.leader().await, "election: no leader");
     let (first, second) = (ended(node.campaign(2, "a").await).unwrap(), node.campaign(1, "c").await);
@@ -223,7 +223,7 @@ async fn an_observer_sees_each_value_of_the_leaders_and_none_of_the_waiters() {
 
 #[tokio::test(start_paused = true)]
 async fn an_observer_outlasts_a_compaction_but_not_its_permission() {
-    let node = Node::new();
+    let node = LockFixture::new();
     let leader = ended(node.campaign(1, "a").await).unwrap();
     let mut values = node.observe().await.unwrap();
     let _waiters = [node.campaign(2, "").await, node.campaign(3, "").await];
@@ -236,7 +236,7 @@ async fn an_observer_outlasts_a_compaction_but_not_its_permission() {
 
 #[tokio::test(start_paused = true)]
 async fn the_calls_that_wait_are_bounded() {
-    let (node, mut observers) = (Node::new(), Vec::new());
+    let (node, mut observers) = (LockFixture::new(), Vec::new());
     for _ in 0..WAITERS_MAX {
         observers.push(node.observe().await.unwrap());
     }

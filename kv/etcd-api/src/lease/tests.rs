@@ -51,8 +51,8 @@ async fn each_call_reports_a_lease_and_its_end() {
     let (node, service) = start();
     let time_to_live = async |keys| {
         let request = node.request(LeaseTimeToLiveRequest { id: 7, keys });
-        let answer = service.lease_time_to_live(request).await.unwrap().into_inner();
-        (answer.ttl, answer.granted_ttl, answer.keys.len())
+        let response = service.lease_time_to_live(request).await.unwrap().into_inner();
+        (response.ttl, response.granted_ttl, response.keys.len())
     };
     let revoke = || service.lease_revoke(node.request(LeaseRevokeRequest { id: 7 }));
     let lease = Some(grant(&node.client, 7, 10).await.unwrap().0);
@@ -89,7 +89,7 @@ async fn a_revocation_that_the_read_barrier_applies_denies_the_read() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn renewals_overlap_up_to_a_bound_and_are_answered_in_order() {
+async fn renewals_overlap_up_to_a_bound_and_get_responses_in_order() {
     let (node, not_found) = (TestNode::new(), |lease| fail_slowly(lease, Rejection::LeaseNotFound.into()));
     assert_eq!(renew_all(&node, not_found, vec![30, 10, 20]).await.unwrap(), [(30, 0), (10, 0), (20, 0)]);
     for (count, seconds) in [(RENEWALS_MAX, 1), (RENEWALS_MAX + 1, 2)] {

@@ -100,11 +100,11 @@ impl Server {
     async fn health(&self, query: &str) -> Response<Body> {
         let is_local = query.split('&').any(|parameter| parameter == "serializable=true");
         let outcome = if is_local { Ok(()) } else { self.health.check(&self.store).await };
-        let (status, answer) = match outcome {
+        let (status, response) = match outcome {
             Ok(()) => (StatusCode::OK, json!({ "health": "true", "reason": "" })),
             Err(error) => (StatusCode::SERVICE_UNAVAILABLE, json!({ "health": "false", "reason": error.to_string() })),
         };
-        respond(status, JSON, whole(answer.to_string()))
+        respond(status, JSON, whole(response.to_string()))
     }
 }
 

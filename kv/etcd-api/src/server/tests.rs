@@ -12,15 +12,15 @@ use tonic::Code;
 use super::*;
 use crate::test_node::TestNode;
 
-struct Node {
+struct ServerFixture {
     test: TestNode,
     server: Server,
 }
 
-impl Node {
-    fn new() -> Node {
+impl ServerFixture {
+    fn new() -> ServerFixture {
         let test = TestNode::new();
-        Node { server: Server::new(test.store.clone()), test }
+        ServerFixture { server: Server::new(test.store.clone()), test }
     }
 
     async fn send(&self, request: http::request::Builder, body: Body) -> (u16, Body) {
@@ -64,7 +64,7 @@ async fn line(body: &mut Body) -> Value {
 
 #[tokio::test]
 async fn every_method_of_the_protocol_has_a_route_and_the_right_kind() {
-    let routes = Node::new().server.routes;
+    let routes = ServerFixture::new().server.routes;
     for service in json::DESCRIPTORS.services() {
         assert!(routes.iter().any(|route| route.service == service.full_name()), "{}", service.name());
         for method in service.methods() {
@@ -77,7 +77,7 @@ async fn every_method_of_the_protocol_has_a_route_and_the_right_kind() {
 
 #[tokio::test]
 async fn json_has_exact_numbers_and_ignores_unknown_fields_but_not_unknown_enum_values() {
-    let node = Node::new();
+    let node = ServerFixture::new();
     let (_, lease) = node.json("POST", "/v3beta/lease/grant", json!({ "ID": i64::MAX - 1, "TTL": "9" })).await;
     assert_eq!(lease["ID"], (i64::MAX - 1).to_string());
     let txn = |result: Value| json!({ "compare": [{ "key": "YQ==", "rangeEnd": "Yg==", "result": result, "x": 1 }] });
@@ -94,7 +94,7 @@ async fn json_has_exact_numbers_and_ignores_unknown_fields_but_not_unknown_enum_
 
 #[tokio::test]
 async fn the_reported_version_is_one_that_kubeadm_accepts() {
-    let (node, version) = (Node::new(), crate::ETCD_VERSION);
+    let (node, version) = (ServerFixture::new(), crate::ETCD_VERSION);
     assert_eq!(node.json("GET", "/version", "").await.1, json!({ "etcdserver": version, "etcdcluster": "3.5.0" }));
     assert_eq!(node.json("POST", "/v3/maintenance/status", "").await.1["version"], version);
     let numbers: Vec<u32> = version.split('.').map(|number| number.parse().unwrap()).collect();
@@ -103,7 +103,7 @@ async fn the_reported_version_is_one_that_kubeadm_accepts() {
 
 #[tokio::test]
 async fn the_version_the_health_and_the_members_need_no_user() {
-    let node = Node::new();
+    let node = ServerFixture::new();
     node.test.set_denied(true);
     for (verb, path) in [("GET", "/version"), ("GET", "/health"), ("POST", "/v3/cluster/member/list")] {
         assert_eq!(node.json(verb, path, "").await.0, 200, "{path}");
@@ -113,7 +113,7 @@ async fn the_version_the_health_and_the_members_need_no_user() {
 
 #[tokio::test]
 async fn an_unsupported_call_is_named_with_its_replacement() {
-    let (node, text) = (Node::new(), "Downgrade is not supported; use 'kv-service snapshot restore'");
+    let (node, text) = (ServerFixture::new(), "Downgrade is not supported; use 'kv-service snapshot restore'");
     let failure = node.failed_grpc("/etcdserverpb.Maintenance/Downgrade", Body::empty()).await;
     assert_eq!(failure, (Code::Unimplemented, text.into()));
     assert!(node.failed_grpc("/a.B/Put", Body::empty()).await.1.starts_with("/a.B/Put is not supported"));
@@ -125,7 +125,7 @@ async fn an_unsupported_call_is_named_with_its_replacement() {
 
 #[tokio::test(start_paused = true)]
 async fn requests_are_limited_in_size_and_time() {
-    let (node, put, text) = (Node::new(), "/etcdserverpb.KV/Put", "etcdserver: request is too large");
+    let (node, put, text) = (ServerFixture::new(), "/etcdserverpb.KV/Put", "etcdserver: request is too large");
     assert_eq!(node.failed_grpc(put, Body::new("x".repeat(2 << 20))).await, (Code::InvalidArgument, text.into()));
     assert_eq!(node.json("POST", "/v3/kv/put", " ".repeat(3 << 20)).await.1["message"], text);
     let endless = format!("{{\"{}", "x".repeat(STREAMED_BYTES_MAX));
@@ -138,13 +138,13 @@ async fn requests_are_limited_in_size_and_time() {
 #[tokio::test]
 async fn json_whose_structure_would_take_too_much_memory_is_not_parsed() {
     let objects = format!("{{\"key\":\"YQ==\",\"unknown\":[{}0]}}", "{\"a\":0},".repeat(100_000));
-    let (status, error) = Node::new().json("POST", "/v3/kv/range", objects).await;
+    let (status, error) = ServerFixture::new().json("POST", "/v3/kv/range", objects).await;
     assert_eq!((status, &error["message"]), (400, &json!("etcdserver: request is too large")));
 }
 
 #[tokio::test]
 async fn unread_responses_take_memory_and_a_write_without_memory_for_its_response_is_unknown() {
-    let mut node = Node::new();
+    let mut node = ServerFixture::new();
     node.server.memory = small_memory();
     let (large, key) = (json!({ "key": "YQ==", "value": "eHh4".repeat(10_000) }), json!({ "key": "YQ==" }));
     assert_eq!(node.json("POST", "/v3/kv/put", &large).await.0, 200);
@@ -183,7 +183,7 @@ async fn small_messages_take_memory_and_large_messages_do_not_displace_them() {
 
 #[tokio::test]
 async fn a_watch_outlives_its_request_body_and_a_keep_alive_does_not() {
-    let node = Node::new();
+    let node = ServerFixture::new();
     assert_eq!(node.json("POST", "/v3/lease/keepalive", "{\"ID\":5}\n").await.1["result"]["ID"], "5");
     let create = json!({ "create_request": { "key": "YQ==" } });
     let (_, mut watch) = node.send(Request::post("/v3/watch"), Body::new(create.to_string())).await;
@@ -194,7 +194,7 @@ async fn a_watch_outlives_its_request_body_and_a_keep_alive_does_not() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stream_ends_without_a_leader_if_it_asks_for_that_and_else_at_the_stop() {
-    let node = Node::new();
+    let node = ServerFixture::new();
     let open = async |needs_leader: &str| {
         let request = Request::post("/v3/lease/keepalive").header("grpc-metadata-hasleader", needs_leader);
         let (_, mut body) = node.send(request, open_body(" {\"ID\":1}\n{\"ID\":2}")).await;
@@ -215,7 +215,7 @@ async fn a_stream_ends_without_a_leader_if_it_asks_for_that_and_else_at_the_stop
 
 #[tokio::test(start_paused = true)]
 async fn a_client_that_is_no_user_cannot_keep_a_stream() {
-    let node = Node::new();
+    let node = ServerFixture::new();
     let create = r#"{"create_request":{"key":"YQ=="}}"#;
     let (_, mut watch) = node.send(Request::post("/v3/watch"), open_body(create)).await;
     let (_, mut renewals) = node.send(Request::post("/v3/lease/keepalive"), open_body(r#"{"ID":1}"#)).await;
@@ -236,7 +236,7 @@ async fn a_client_that_is_no_user_cannot_keep_a_stream() {
 
 #[tokio::test(start_paused = true)]
 async fn health_checks_share_a_read_barrier_and_need_a_leader() {
-    let node = Node::new();
+    let node = ServerFixture::new();
     for barriers in [1, 1, 2] {
         assert_eq!(node.json("GET", "/health", "").await.1["health"], "true");
         assert_eq!(node.test.barriers(), barriers);
@@ -250,7 +250,7 @@ async fn health_checks_share_a_read_barrier_and_need_a_leader() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_without_a_leader_is_live_but_not_ready() {
-    let node = Node::new();
+    let node = ServerFixture::new();
     node.test.set_denied(true);
     let all = "[+]data_corruption ok\n[+]serializable_read ok\n[+]linearizable_read ok\n[+]non_learner ok\nok\n";
     assert_eq!(node.json("GET", "/readyz?verbose", "").await, (200, json!(all)));
@@ -271,7 +271,7 @@ async fn a_node_without_a_leader_is_live_but_not_ready() {
 
 #[tokio::test]
 async fn the_metrics_need_no_user() {
-    let node = Node::new();
+    let node = ServerFixture::new();
     node.test.set_denied(true);
     let (status, text) = node.json("GET", "/metrics", "").await;
     assert!(status == 200 && text.as_str().unwrap().contains("\nquorate_watches 0\n"), "{status} {text}");
@@ -281,7 +281,7 @@ async fn the_metrics_need_no_user() {
 async fn grpc_health_knows_only_the_empty_service_name_and_needs_no_user() {
     use etcd_proto::health::{HealthCheckRequest, HealthCheckResponse, ServingStatus};
 
-    let node = Node::new();
+    let node = ServerFixture::new();
     node.test.set_denied(true);
     let body = |service: &str| Body::new(Full::new(direct::encode(&HealthCheckRequest { service: service.into() })));
     for (name, service, status) in [
@@ -299,16 +299,16 @@ async fn grpc_health_knows_only_the_empty_service_name_and_needs_no_user() {
 }
 
 #[tokio::test]
-async fn put_and_range_get_the_same_answers_with_and_without_the_generated_server() {
+async fn put_and_range_get_the_same_responses_with_and_without_the_generated_server() {
     let put = etcd_proto::PutRequest { key: "k".into(), value: "v".into(), prev_kv: true, ..Default::default() };
     let range = etcd_proto::RangeRequest { key: "k".into(), ..Default::default() };
-    let (short, generated, mut successes) = (Node::new(), Node::new(), 0);
+    let (short, generated, mut successes) = (ServerFixture::new(), ServerFixture::new(), 0);
     for (name, valid) in [("Put", direct::encode(&put)), ("Range", direct::encode(&range))] {
         let (twice, compressed) = (valid.repeat(2), [&[1], &valid[1..]].concat());
         let (without_key, no_message) = ([0; PREFIX_BYTES], [0, 0, 0, 0, 1, 0]);
         for body in [&valid[..], &valid, &twice, &compressed, &valid[..valid.len() - 1], &without_key, &no_message, &[]]
         {
-            let answer = async |node: &Node, request: http::request::Builder| {
+            let response = async |node: &ServerFixture, request: http::request::Builder| {
                 let request = request.method("POST").uri(format!("/etcdserverpb.KV/{name}")).version(Version::HTTP_2);
                 let request = request.header(CONTENT_TYPE, "application/grpc");
                 let request = request.body(Body::new(Full::new(Bytes::copy_from_slice(body)))).unwrap();
@@ -316,8 +316,8 @@ async fn put_and_range_get_the_same_answers_with_and_without_the_generated_serve
                 let body = body.collect().await.unwrap();
                 (head.headers, body.trailers().cloned(), body.to_bytes())
             };
-            let expected = answer(&generated, Request::builder().header(ENCODING, "identity")).await;
-            assert_eq!(answer(&short, Request::builder()).await, expected, "{name} {body:?}");
+            let expected = respond(&generated, Request::builder().header(ENCODING, "identity")).await;
+            assert_eq!(respond(&short, Request::builder()).await, expected, "{name} {body:?}");
             successes += usize::from(!expected.2.is_empty());
         }
     }

@@ -22,15 +22,15 @@ use crate::{Error, REQUEST_BYTES_MAX};
 const QUIET: Duration = Duration::from_millis(100);
 const PROGRESS: Kind = Kind::ProgressRequest(WatchProgressRequest {});
 
-struct Node {
+struct WatchFixture {
     test: TestNode,
     service: WatchService,
 }
 
-impl Node {
-    fn new() -> Node {
+impl WatchFixture {
+    fn new() -> WatchFixture {
         let test = TestNode::new();
-        Node { service: WatchService::new(test.store.clone()), test }
+        WatchFixture { service: WatchService::new(test.store.clone()), test }
     }
 
     fn open(&self) -> Stream {
@@ -116,7 +116,7 @@ fn revision(response: &WatchResponse) -> i64 {
 
 #[tokio::test(start_paused = true)]
 async fn a_watch_from_now_passes_a_barrier_and_outlives_the_requests() {
-    let node = Node::new();
+    let node = WatchFixture::new();
     node.put("a");
     let mut stream = node.watch(key("a")).await;
     assert_eq!(node.test.barriers(), 1);
@@ -128,7 +128,7 @@ async fn a_watch_from_now_passes_a_barrier_and_outlives_the_requests() {
 
 #[tokio::test(start_paused = true)]
 async fn ids_skip_those_in_use_and_a_rejection_leaves_the_stream_open() {
-    let node = Node::new();
+    let node = WatchFixture::new();
     let mut stream = node.open();
     for (watch_id, expected) in [(1, 1), (0, 0), (0, 2)] {
         assert_eq!(stream.create(Create { watch_id, ..key("a") }).await.watch_id, expected);
@@ -156,7 +156,7 @@ async fn ids_skip_those_in_use_and_a_rejection_leaves_the_stream_open() {
 
 #[tokio::test(start_paused = true)]
 async fn a_compaction_cancels_only_new_watches_that_start_before_it() {
-    let node = Node::new();
+    let node = WatchFixture::new();
     let (mut busy, mut idle) = (node.watch(Create { prev_kv: true, ..key("a") }).await, node.watch(key("b")).await);
     node.put("a");
     node.compact(node.put("a"));
@@ -172,7 +172,7 @@ async fn a_compaction_cancels_only_new_watches_that_start_before_it() {
 
 #[tokio::test(start_paused = true)]
 async fn watches_take_turns_with_whole_revisions_and_progress_waits_for_them() {
-    let node = Node::new();
+    let node = WatchFixture::new();
     let mut stream = node.open();
     for _ in 0..1000 {
         node.put_all(&["a", "b", "c"], 1);
@@ -195,7 +195,7 @@ async fn watches_take_turns_with_whole_revisions_and_progress_waits_for_them() {
 
 #[tokio::test(start_paused = true)]
 async fn a_progress_request_gets_no_response_without_watches_or_before_a_future_start() {
-    let node = Node::new();
+    let node = WatchFixture::new();
     let mut stream = node.open();
     stream.send(PROGRESS);
     assert_eq!(stream.next().await, None);
@@ -208,7 +208,7 @@ async fn a_progress_request_gets_no_response_without_watches_or_before_a_future_
 
 #[tokio::test(start_paused = true)]
 async fn a_progress_request_on_a_quiet_range_gets_the_current_revision_after_all_events() {
-    let node = Node::new();
+    let node = WatchFixture::new();
     let mut stream = node.watch(key("quiet")).await;
     for _ in 0..3 {
         let current = node.put("other");
@@ -222,7 +222,7 @@ async fn a_progress_request_on_a_quiet_range_gets_the_current_revision_after_all
 
 #[tokio::test(start_paused = true)]
 async fn only_quiet_watches_that_ask_for_it_send_their_progress() {
-    let node = Node::new();
+    let node = WatchFixture::new();
     let mut stream = node.watch(key("quiet")).await;
     for request in [key("quiet"), key("a"), Create { start_revision: i64::MAX, ..key("a") }] {
         stream.create(Create { progress_notify: true, ..request }).await;
@@ -235,7 +235,7 @@ async fn only_quiet_watches_that_ask_for_it_send_their_progress() {
 
 #[tokio::test(start_paused = true)]
 async fn a_large_revision_is_split_only_on_request() {
-    let node = Node::new();
+    let node = WatchFixture::new();
     let mut stream = node.watch(Create { fragment: true, prev_kv: true, ..all_keys() }).await;
     stream.create(Create { prev_kv: true, ..all_keys() }).await;
     node.put_all(&["a", "b", "c"], 300_000);
@@ -249,7 +249,7 @@ async fn a_large_revision_is_split_only_on_request() {
 
 #[tokio::test(start_paused = true)]
 async fn permissions_are_checked_at_creation_and_before_events() {
-    let node = Node::new();
+    let node = WatchFixture::new();
     let mut stream = node.watch(key("a")).await;
     node.test.set_denied(true);
     node.put("a");
@@ -270,7 +270,7 @@ async fn a_watch_gets_no_event_after_its_named_role_has_lost_the_right() {
         roles: roles.iter().map(|role| (*role).to_owned()).collect(),
     };
     for loss in [put_role(Vec::new()), put_user(&[]), AuthChange::RemoveRole { name: "app".into() }] {
-        let node = Node::new();
+        let node = WatchFixture::new();
         node.test.log.change_users(&put_user(&["app"]));
         node.test.log.change_users(&put_role(vec![Grant { role: UserRole::Read, prefix: "a".into() }]));
         node.test.log.change_users(&AuthChange::SetEnabled(true));
@@ -288,7 +288,7 @@ async fn a_watch_gets_no_event_after_its_named_role_has_lost_the_right() {
 async fn a_partitioned_or_stopping_node_ends_its_streams_so_that_clients_resume() {
     let failures: [fn(&TestNode); 2] = [|node| node.set_partitioned(true), |node| node.store.service.watch().stop()];
     for fail in failures {
-        let node = Node::new();
+        let node = WatchFixture::new();
         let mut stream = node.watch(key("a")).await;
         fail(&node.test);
         let status = stream.responses.next().await.unwrap().unwrap_err();
@@ -299,7 +299,7 @@ async fn a_partitioned_or_stopping_node_ends_its_streams_so_that_clients_resume(
 
 #[tokio::test(start_paused = true)]
 async fn a_full_node_rejects_watches_until_a_stream_is_dropped() {
-    let node = Node::new();
+    let node = WatchFixture::new();
     let limits = &node.service.limits;
     for (slots, limit) in [(&limits.watches, NODE_WATCHES_MAX), (&limits.streams, STREAMS_MAX)] {
         let _others = slots.try_acquire_many(limit as u32 - 1).unwrap();
@@ -314,7 +314,7 @@ async fn a_full_node_rejects_watches_until_a_stream_is_dropped() {
 
 #[tokio::test(start_paused = true)]
 async fn large_events_wait_for_memory_and_small_ones_do_not() {
-    let node = Node::new();
+    let node = WatchFixture::new();
     let service = &node.test.store.service;
     let quarter = service.settings().memory.bytes(Share::Watches) / 4;
     let _others = [0, 0, 0, 150_000].map(|free| service.watch().try_reserve(quarter - free).unwrap());
@@ -332,7 +332,7 @@ async fn large_events_wait_for_memory_and_small_ones_do_not() {
 
 #[tokio::test(start_paused = true)]
 async fn watches_in_step_share_one_read_and_a_slow_one_reads_by_itself() {
-    let node = Node::new();
+    let node = WatchFixture::new();
     node.test.store.initialize().await.unwrap();
     let (mut fast, mut slow) = (node.open(), node.watch(key("a")).await);
     for _ in 0..10 {

@@ -6,8 +6,8 @@
 
 use bytes::Bytes;
 use consensus_api::Data;
+use kv_api::KeyRange;
 use kv_api::mvcc::Rejection;
-use kv_api::{Item, KeyRange};
 
 use super::OpError;
 use super::history::History;

@@ -35,7 +35,7 @@ impl RequestLog {
         let RequestLog { id, method, uri } = self;
         let span = tracing::info_span!("http", request = id.to_str().unwrap_or_default());
         let finish = move |mut response: Response| {
-            tracing::debug!(%method, path = uri.path(), status = response.status().as_u16(), "answered");
+            tracing::debug!(%method, path = uri.path(), status = response.status().as_u16(), "responded");
             response.headers_mut().insert(REQUEST_ID, id);
             response
         };

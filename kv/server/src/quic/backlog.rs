@@ -12,7 +12,7 @@ use std::time::Duration;
 use consensus_api::Data;
 use kv_api::KeyRange;
 use kv_api::protocol::Consistency;
-use kv_api::wire::{Answer, ClientAnswer, ClientRequest, Request, SESSION_NUMBERS_MAX};
+use kv_api::wire::{ClientRequest, ClientResponse, Request, Response, SESSION_NUMBERS_MAX};
 use kv_core::auth::Principal;
 use kv_core::memory::{MemoryPool, Reservation};
 use kv_core::write::{Batcher, SESSION_REPLIES_MAX, WriteBatch};
@@ -153,7 +153,7 @@ impl Backlog {
     }
 
     /// Fails all waiting requests because the node is stopping.
-    pub(super) fn reject_all(&mut self) -> Vec<ClientAnswer> {
+    pub(super) fn reject_all(&mut self) -> Vec<ClientResponse> {
         let mut ids: Vec<u64> = Vec::new();
         let mut bytes = 0;
         while let Some(batch) = self.writes.next_batch() {
@@ -169,7 +169,7 @@ impl Backlog {
             bytes += scan.bytes;
         }
         self.complete(ids.len(), bytes);
-        let answer = Answer::Failed(failure(Error::stopping()));
-        ids.into_iter().map(|id| ClientAnswer { id, answer: answer.clone() }).collect()
+        let response = Response::Failed(failure(Error::stopping()));
+        ids.into_iter().map(|id| ClientResponse { id, response: response.clone() }).collect()
     }
 }

@@ -19,7 +19,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use kv_api::protocol::Consistency;
 use kv_api::wire::{
-    Answer, ClientAnswer, FRAME_REQUESTS_MAX, Failure, FrameError, HelloError, REQUESTS_BYTES_MAX, Requests,
+    ClientResponse, FRAME_REQUESTS_MAX, Failure, FrameError, HelloError, REQUESTS_BYTES_MAX, Requests, Response,
     ServerMessage, append_frame, close,
 };
 use kv_api::{Item, ScanItem, ScanPage};
@@ -152,7 +152,7 @@ async fn serve_requests(
             Ok(_) = stopping.wait_for(|stopping| *stopping), if reading => {
                 reading = false;
                 let rejected = state.backlog.reject_all();
-                state.answers.extend(rejected);
+                state.responses.extend(rejected);
             }
             read = state.frames.read(&mut receive, &mut chunks), if reading && may_read => reading = read?,
             Some(finished) = state.work.next(), if !state.work.is_empty() => state.finish(finished),
@@ -162,7 +162,7 @@ async fn serve_requests(
         state.receive().await?;
         state.start_batch();
         state.poll_work();
-        state.write_answers(&mut send).await?;
+        state.write_responses(&mut send).await?;
         if !reading && state.is_idle() {
             break;
         }
@@ -176,9 +176,9 @@ async fn serve_requests(
 
 /// Work that has finished.
 enum Done {
-    Writes { answered: Vec<ClientAnswer>, bytes: usize, result_bytes: usize, reservation: Reservation },
+    Writes { responded: Vec<ClientResponse>, bytes: usize, result_bytes: usize, reservation: Reservation },
     Barrier { consistency: Consistency, gets: Vec<(u64, Data)>, outcome: Result<(), Failure> },
-    Scan { answered: ClientAnswer, bytes: usize, reservation: Reservation },
+    Scan { responded: ClientResponse, bytes: usize, reservation: Reservation },
 }
 
 /// The state of a connection.
@@ -197,9 +197,9 @@ struct ConnectionState {
     /// Gets whose read barrier has passed.
     readable: VecDeque<(u64, Data)>,
     /// The responses that are not encoded yet.
-    answers: Vec<ClientAnswer>,
+    responses: Vec<ClientResponse>,
     out: Vec<u8>,
-    /// The memory that is reserved for the results in `answers`.
+    /// The memory that is reserved for the results in `responses`.
     reserved: Vec<Reservation>,
 }
 
@@ -218,7 +218,7 @@ impl ConnectionState {
             barriers: [0; 3],
             scans: 0,
             readable: VecDeque::new(),
-            answers: Vec::new(),
+            responses: Vec::new(),
             out: Vec::new(),
             reserved: Vec::new(),
         }
@@ -230,7 +230,7 @@ impl ConnectionState {
 
     /// Returns whether the connection can continue without waiting for an event.
     fn has_next_part(&self) -> bool {
-        !self.readable.is_empty() || !self.answers.is_empty() || self.can_start_batch()
+        !self.readable.is_empty() || !self.responses.is_empty() || self.can_start_batch()
     }
 
     /// Moves the requests of all complete frames to the backlog.
@@ -245,7 +245,7 @@ impl ConnectionState {
             for request in requests {
                 let id = request.id;
                 if let Err(error) = self.backlog.push(&self.service, &self.principal, request, timeout).await {
-                    self.answers.push(ClientAnswer { id, answer: Answer::Failed(failure(error)) });
+                    self.responses.push(ClientResponse { id, response: Response::Failed(failure(error)) });
                 }
             }
         }
@@ -305,12 +305,12 @@ impl ConnectionState {
 
     fn finish(&mut self, finished: Done) {
         match finished {
-            Done::Writes { answered, bytes, result_bytes, reservation } => {
+            Done::Writes { responded, bytes, result_bytes, reservation } => {
                 self.reserved.push(reservation);
                 self.batches -= 1;
                 self.result_bytes -= result_bytes;
-                self.backlog.complete(answered.len(), bytes);
-                self.answers.extend(answered);
+                self.backlog.complete(responded.len(), bytes);
+                self.responses.extend(responded);
             }
             Done::Barrier { consistency, gets, outcome } => {
                 self.barriers[consistency as usize] -= 1;
@@ -318,24 +318,24 @@ impl ConnectionState {
                     Ok(()) => self.readable.extend(gets),
                     Err(failure) => {
                         self.backlog.complete(gets.len(), gets.iter().map(|(_, key)| key.0.len()).sum());
-                        let failed = |(id, _)| ClientAnswer { id, answer: Answer::Failed(failure.clone()) };
-                        self.answers.extend(gets.into_iter().map(failed));
+                        let failed = |(id, _)| ClientResponse { id, response: Response::Failed(failure.clone()) };
+                        self.responses.extend(gets.into_iter().map(failed));
                     }
                 }
             }
-            Done::Scan { answered, bytes, reservation } => {
+            Done::Scan { responded, bytes, reservation } => {
                 self.reserved.push(reservation);
                 self.scans -= 1;
                 self.backlog.complete(1, bytes);
-                self.answers.push(answered);
+                self.responses.push(responded);
             }
         }
     }
 
     /// Writes the finished responses and the next part of the readable gets. Values that are not in memory are read
     /// during the write, and their responses are left for the next call.
-    async fn write_answers(&mut self, send: &mut SendStream) -> Result<(), ConnectionError> {
-        let mut frame = std::mem::take(&mut self.answers);
+    async fn write_responses(&mut self, send: &mut SendStream) -> Result<(), ConnectionError> {
+        let mut frame = std::mem::take(&mut self.responses);
         let (ids, pending) = self.read_from_memory(&mut frame);
         if !frame.is_empty() {
             self.append(frame)?;
@@ -343,77 +343,77 @@ impl ConnectionState {
         let writing = write_all(send, Bytes::from(std::mem::take(&mut self.out)));
         // Only this connection waits for the disk.
         let reading = read_from_disk(&self.service, &self.principal, ids, pending);
-        let (written, answers) = tokio::join!(writing, reading);
-        self.answers = answers;
+        let (written, responses) = tokio::join!(writing, reading);
+        self.responses = responses;
         self.reserved.clear();
         Ok(written?)
     }
 
     /// Takes the next part of the readable gets, up to about [`FRAME_BYTES_TARGET`] of values. Adds the gets whose
     /// values are in memory to the frame, and returns the other gets with their ids.
-    fn read_from_memory(&mut self, frame: &mut Vec<ClientAnswer>) -> (Vec<u64>, Vec<PendingGet>) {
+    fn read_from_memory(&mut self, frame: &mut Vec<ClientResponse>) -> (Vec<u64>, Vec<PendingGet>) {
         let (mut ids, mut pending) = (Vec::new(), Vec::new());
         // The values that the previous call has read count towards this part, because no pool reserves their memory.
         // Other responses must not count: a steady flow of large results would starve the gets.
-        let values = frame.iter().filter(|answered| matches!(answered.answer, Answer::Got(_)));
-        let mut bytes: usize = values.map(|answered| answer_bytes(&answered.answer)).sum();
+        let values = frame.iter().filter(|responded| matches!(responded.response, Response::Got(_)));
+        let mut bytes: usize = values.map(|responded| response_bytes(&responded.response)).sum();
         let gets = part_requests(self.readable.len(), self.backlog.outstanding(), UNDIVIDED_GETS_MAX);
-        let answers_max = frame.len() + gets.min(FRAME_REQUESTS_MAX);
+        let responses_max = frame.len() + gets.min(FRAME_REQUESTS_MAX);
         frame.reserve(gets);
         // Fetch the permissions for each frame, because a slow client can keep gets waiting beyond a revocation.
         let mut permissions = None;
-        while bytes < FRAME_BYTES_TARGET && frame.len() + pending.len() < answers_max {
+        while bytes < FRAME_BYTES_TARGET && frame.len() + pending.len() < responses_max {
             let Some((id, key)) = self.readable.pop_front() else { break };
             self.backlog.complete(1, key.len());
             let permissions = permissions.get_or_insert_with(|| self.service.auth().permissions(&self.principal));
-            let answer = match self.service.read().try_get(permissions, key) {
-                Ok(Lookup::Found(item)) => Answer::Got(item),
+            let response = match self.service.read().try_get(permissions, key) {
+                Ok(Lookup::Found(item)) => Response::Got(item),
                 Ok(Lookup::Pending(get)) => {
                     bytes += get.value_bytes;
                     ids.push(id);
                     pending.push(get);
                     continue;
                 }
-                Err(error) => Answer::Failed(failure(error)),
+                Err(error) => Response::Failed(failure(error)),
             };
-            bytes += answer_bytes(&answer);
-            frame.push(ClientAnswer { id, answer });
+            bytes += response_bytes(&response);
+            frame.push(ClientResponse { id, response });
         }
         (ids, pending)
     }
 
     /// Encodes responses. Large responses get their own frames, because together they could exceed a frame's limit.
-    fn append(&mut self, answers: Vec<ClientAnswer>) -> Result<(), ConnectionError> {
-        self.timers.stop(&answers);
-        let mut frame = Vec::with_capacity(answers.len());
+    fn append(&mut self, responses: Vec<ClientResponse>) -> Result<(), ConnectionError> {
+        self.timers.stop(&responses);
+        let mut frame = Vec::with_capacity(responses.len());
         let mut bytes = 0;
-        for answered in answers {
-            let more = answer_bytes(&answered.answer);
+        for responded in responses {
+            let more = response_bytes(&responded.response);
             if bytes + more > FRAME_BYTES_TARGET && !frame.is_empty() {
-                append_frame(&ServerMessage::Answers(std::mem::take(&mut frame)), &mut self.out)?;
+                append_frame(&ServerMessage::Responses(std::mem::take(&mut frame)), &mut self.out)?;
                 bytes = 0;
             }
             bytes += more;
-            frame.push(answered);
+            frame.push(responded);
         }
-        Ok(append_frame(&ServerMessage::Answers(frame), &mut self.out)?)
+        Ok(append_frame(&ServerMessage::Responses(frame), &mut self.out)?)
     }
 }
 
 /// Returns the approximate size of a response in a frame.
-fn answer_bytes(answer: &Answer) -> usize {
+fn response_bytes(response: &Response) -> usize {
     const FLAT: usize = 32;
-    FLAT + match answer {
-        Answer::Reply(reply) => reply.result_bytes(),
-        Answer::Got(Some(item)) => item.value.len(),
-        Answer::Scanned(page) => page.items.iter().map(ScanItem::bytes).sum(),
-        Answer::Failed(failure) => failure.message.len(),
-        Answer::Got(None) => 0,
+    FLAT + match response {
+        Response::Reply(reply) => reply.result_bytes(),
+        Response::Got(Some(item)) => item.value.len(),
+        Response::Scanned(page) => page.items.iter().map(ScanItem::bytes).sum(),
+        Response::Failed(failure) => failure.message.len(),
+        Response::Got(None) => 0,
     }
 }
 
-fn got(item: Result<Option<Item>, Error>) -> Answer {
-    item.map_or_else(|error| Answer::Failed(failure(error)), Answer::Got)
+fn got(item: Result<Option<Item>, Error>) -> Response {
+    item.map_or_else(|error| Response::Failed(failure(error)), Response::Got)
 }
 
 /// Returns the responses to gets whose values are not in memory.
@@ -422,12 +422,12 @@ async fn read_from_disk(
     principal: &Principal,
     ids: Vec<u64>,
     gets: Vec<PendingGet>,
-) -> Vec<ClientAnswer> {
+) -> Vec<ClientResponse> {
     if gets.is_empty() {
         return Vec::new();
     }
     let items = service.read().finish_gets(principal, gets).await.unwrap_or_else(|error| vec![Err(error); ids.len()]);
-    ids.into_iter().zip(items).map(|(id, item)| ClientAnswer { id, answer: got(item) }).collect()
+    ids.into_iter().zip(items).map(|(id, item)| ClientResponse { id, response: got(item) }).collect()
 }
 
 fn results_of(service: &Service, principal: &Principal) -> MemoryPool {
@@ -442,15 +442,16 @@ async fn write(service: Arc<Service>, principal: Arc<Principal>, batch: WriteBat
         reservation = results_of(&service, &principal).reserve(result_bytes, timeout / 2).await?;
         service.write().submit(&principal, requests, timeout.saturating_sub(since.elapsed())).await
     };
-    let answer_of = |reply: Result<_, _>| reply.map_or_else(|denial| Answer::Failed(failure(denial)), Answer::Reply);
-    let answers: Vec<Answer> = match submitted.await {
-        Ok(replies) => replies.into_iter().map(answer_of).collect(),
-        Err(error) => vec![Answer::Failed(failure(error)); tags.len()],
+    let response_of =
+        |reply: Result<_, _>| reply.map_or_else(|denial| Response::Failed(failure(denial)), Response::Reply);
+    let responses: Vec<Response> = match submitted.await {
+        Ok(replies) => replies.into_iter().map(response_of).collect(),
+        Err(error) => vec![Response::Failed(failure(error)); tags.len()],
     };
-    reservation.shrink_to(answers.iter().map(answer_bytes).sum());
-    let answered =
-        tags.into_iter().zip(answers).map(|(Write { id, .. }, answer)| ClientAnswer { id, answer }).collect();
-    Done::Writes { answered, bytes, result_bytes, reservation }
+    reservation.shrink_to(responses.iter().map(response_bytes).sum());
+    let responded =
+        tags.into_iter().zip(responses).map(|(Write { id, .. }, response)| ClientResponse { id, response }).collect();
+    Done::Writes { responded, bytes, result_bytes, reservation }
 }
 
 async fn wait_for_barrier(
@@ -478,9 +479,9 @@ async fn scan(service: Arc<Service>, principal: Arc<Principal>, scan: Scan) -> D
         reader.scan(&principal, range, limit.into()).await
     }
     .await;
-    let answer = page.map_or_else(|error| Answer::Failed(failure(error)), Answer::Scanned);
-    reservation.shrink_to(answer_bytes(&answer));
-    Done::Scan { answered: ClientAnswer { id, answer }, bytes, reservation }
+    let response = page.map_or_else(|error| Response::Failed(failure(error)), Response::Scanned);
+    reservation.shrink_to(response_bytes(&response));
+    Done::Scan { responded: ClientResponse { id, response }, bytes, reservation }
 }
 
 #[cfg(test)]
@@ -497,26 +498,26 @@ mod tests {
     }
 
     /// Returns whether a readable get joins a frame that already has these responses.
-    async fn get_joins(answers: Vec<Answer>) -> bool {
+    async fn get_joins(responses: Vec<Response>) -> bool {
         let mut state = ConnectionState::new(FakeLog::alone().service(), anonymous());
         let request = Request::Get { key: Data::from("k"), consistency: Consistency::Stale };
         let get = ClientRequest { id: 0, request };
         state.backlog.push(&state.service, &state.principal, get, TIMEOUT).await.unwrap();
         state.readable.extend(state.backlog.take_gets(Consistency::Stale).gets);
-        let mut frame = Vec::from_iter(answers.into_iter().map(|answer| ClientAnswer { id: 1, answer }));
+        let mut frame = Vec::from_iter(responses.into_iter().map(|response| ClientResponse { id: 1, response }));
         state.read_from_memory(&mut frame);
-        frame.last() == Some(&ClientAnswer { id: 0, answer: Answer::Got(None) })
+        frame.last() == Some(&ClientResponse { id: 0, response: Response::Got(None) })
     }
 
     #[tokio::test]
     async fn the_responses_to_scans_do_not_postpone_a_get() {
         let items = vec![ScanItem { key: Data::from("large"), item: large_item() }];
-        assert!(get_joins(vec![Answer::Scanned(ScanPage { items, ..ScanPage::default() })]).await);
-        assert!(get_joins(vec![Answer::Scanned(ScanPage::default()); FRAME_REQUESTS_MAX]).await);
+        assert!(get_joins(vec![Response::Scanned(ScanPage { items, ..ScanPage::default() })]).await);
+        assert!(get_joins(vec![Response::Scanned(ScanPage::default()); FRAME_REQUESTS_MAX]).await);
     }
 
     #[tokio::test]
     async fn a_get_waits_until_a_large_value_from_the_disk_is_written() {
-        assert!(!get_joins(vec![Answer::Got(Some(large_item()))]).await);
+        assert!(!get_joins(vec![Response::Got(Some(large_item()))]).await);
     }
 }

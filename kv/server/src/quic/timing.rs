@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use kv_api::wire::{Answer, ClientAnswer, ClientRequest, Request};
+use kv_api::wire::{ClientRequest, ClientResponse, Request, Response};
 use kv_api::{Command, Reply};
 use kv_core::Service;
 use kv_core::metrics::{Interface, Operation, Outcome};
@@ -25,11 +25,11 @@ impl RequestTimers {
         self.open.extend(requests.iter().map(|numbered| (numbered.id, (operation(&numbered.request), now))));
     }
 
-    pub(super) fn stop(&mut self, answers: &[ClientAnswer]) {
+    pub(super) fn stop(&mut self, responses: &[ClientResponse]) {
         let now = Instant::now();
-        self.service.metrics().record(answers.iter().filter_map(|ClientAnswer { id, answer }| {
+        self.service.metrics().record(responses.iter().filter_map(|ClientResponse { id, response }| {
             let (operation, since) = self.open.remove(id)?;
-            Some(((Interface::Quic, operation, outcome(answer)), now - since))
+            Some(((Interface::Quic, operation, outcome(response)), now - since))
         }));
     }
 }
@@ -59,11 +59,11 @@ fn operation(request: &Request) -> Operation {
 }
 
 /// Classifies a response with the same outcome as over HTTP.
-fn outcome(answer: &Answer) -> Outcome {
-    match answer {
-        Answer::Failed(failure) => Outcome::of_status(failure.code.status()),
-        Answer::Got(_) | Answer::Scanned(_) => Outcome::Ok,
-        Answer::Reply(reply) => match reply {
+fn outcome(response: &Response) -> Outcome {
+    match response {
+        Response::Failed(failure) => Outcome::of_status(failure.code.status()),
+        Response::Got(_) | Response::Scanned(_) => Outcome::Ok,
+        Response::Reply(reply) => match reply {
             Reply::Written { .. } | Reply::Deleted { .. } | Reply::Txn { .. } => Outcome::Ok,
             Reply::SessionOpened { .. } | Reply::KeptAlive { .. } | Reply::SessionClosed { .. } => Outcome::Ok,
             Reply::SessionFull { .. } => Outcome::Limited,

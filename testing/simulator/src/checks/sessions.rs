@@ -16,7 +16,7 @@ pub enum SessionNews {
     Opened(SessionId),
     Expired(SessionId),
     /// A duplicate got its reply from the session table.
-    Answered {
+    Responded {
         session: SessionId,
         number: u64,
     },
@@ -90,7 +90,7 @@ impl Sessions {
                     }
                     Ok(None)
                 }
-                (Some(tag), _) => self.answered(tag, reply),
+                (Some(tag), _) => self.responded(tag, reply),
                 (None, _) => Ok(None),
             };
             match found {
@@ -138,7 +138,7 @@ impl Sessions {
         (!std::mem::replace(&mut state.is_reported, true)).then_some(SessionNews::Expired(id))
     }
 
-    fn answered(&mut self, tag: &SessionTag, reply: &Reply) -> Result<Option<SessionNews>, String> {
+    fn responded(&mut self, tag: &SessionTag, reply: &Reply) -> Result<Option<SessionNews>, String> {
         let (now, SessionTag { session, number, acked_below }) = (self.now, *tag);
         let Some(state) = self.sessions.get_mut(&session) else {
             return match reply {
@@ -170,7 +170,7 @@ impl Sessions {
             };
         }
         match (state.first_replies.get(&number), reply) {
-            (Some(first), reply) if first == reply => Ok(Some(SessionNews::Answered { session, number })),
+            (Some(first), reply) if first == reply => Ok(Some(SessionNews::Responded { session, number })),
             (Some(first), reply) => Err(format!(
                 "replies to request {number} of session {session} with {reply:?}, but its first reply was {first:?}"
             )),

@@ -12,7 +12,7 @@ use kv_machine::{AUTH_CHANGED_REPLY, Command, Reply, SessionId};
 use super::ClientError;
 use super::propose::propose;
 use crate::protocol::Protocol;
-use crate::world::{Answer, World};
+use crate::world::{Response, World};
 
 const TTL: Duration = Duration::from_secs(2);
 /// The keep-alive interval. It is longer than the tick interval, so that an idle cluster still ticks.
@@ -49,21 +49,21 @@ impl KeepAlive {
     }
 
     /// Handles the response to a keep-alive client's request. Returns false if the response is for another client.
-    pub(super) fn receive(&mut self, answer: &Answer, now: MonoTime) -> Result<bool, ClientError> {
-        let Some(sent_at) = self.requests.remove(&answer.id()) else { return Ok(false) };
-        let reply = match answer {
-            Answer::Done { reply, .. } if reply == AUTH_CHANGED_REPLY => {
+    pub(super) fn receive(&mut self, response: &Response, now: MonoTime) -> Result<bool, ClientError> {
+        let Some(sent_at) = self.requests.remove(&response.id()) else { return Ok(false) };
+        let reply = match response {
+            Response::Done { reply, .. } if reply == AUTH_CHANGED_REPLY => {
                 self.refused_at = self.refused_at.max(Some(sent_at));
                 return Ok(true);
             }
-            Answer::Done { reply, .. } => Reply::decode(reply)?,
-            Answer::Rejected { reason, .. } => {
+            Response::Done { reply, .. } => Reply::decode(reply)?,
+            Response::Rejected { reason, .. } => {
                 if *reason == Rejection::Busy {
                     self.refused_at = self.refused_at.max(Some(sent_at));
                 }
                 return Ok(true);
             }
-            Answer::Read { .. } => return Ok(true),
+            Response::Read { .. } => return Ok(true),
         };
         match (reply, self.session) {
             // The other copies have opened further sessions, which expire. This session may have expired too if the

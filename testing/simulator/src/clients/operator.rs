@@ -169,7 +169,7 @@ impl Operator {
         if self.random.below(12) == 0 {
             step.version = step.version.saturating_sub(1);
         }
-        self.await_answer(world.change_membership(node, step)?, world.now());
+        self.await_response(world.change_membership(node, step)?, world.now());
         Ok(false)
     }
 
@@ -183,11 +183,11 @@ impl Operator {
             return Ok(true);
         }
         let Some(node) = self.pick_node(world) else { return Ok(true) };
-        self.await_answer(world.transfer_leadership(node, to)?, world.now());
+        self.await_response(world.transfer_leadership(node, to)?, world.now());
         Ok(false)
     }
 
-    fn await_answer(&mut self, node: Option<RequestId>, now: MonoTime) {
+    fn await_response(&mut self, node: Option<RequestId>, now: MonoTime) {
         self.awaited = node.map(|id| (id, now + self.workload.timeout));
     }
 

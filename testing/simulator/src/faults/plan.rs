@@ -53,7 +53,7 @@ pub enum CrashPoint {
     /// After the node has applied entries, before the engine and the clients are notified.
     AfterApply,
     /// After the response to one client, before the other clients and the engine are told of the batch.
-    AfterAnswer,
+    AfterResponse,
     /// After the node has taken a snapshot, before the snapshot has any other effect.
     AfterSnapshotTaken,
     /// After the log was trimmed, before the engine is notified.

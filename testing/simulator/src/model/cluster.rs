@@ -11,7 +11,7 @@ use stateright::{Model, Property};
 use crate::model::changes::deciding;
 use crate::model::history::{History, HistoryUpdate, Invariant, InvariantSet};
 use crate::model::interner::{Interner, Memo};
-use crate::model::node::{Envelope, Event, NODES_MAX, Node, announces_decision, elect_first_node};
+use crate::model::node::{Envelope, Event, ModelNode, NODES_MAX, announces_decision, elect_first_node};
 use crate::model::searchable::Searchable;
 use crate::model::{Checkable, Scope};
 use crate::protocol::Family;
@@ -80,7 +80,7 @@ struct Transition {
 
 pub(crate) struct Cluster<P: Checkable> {
     scope: Scope,
-    nodes: Interner<Node<P>>,
+    nodes: Interner<ModelNode<P>>,
     messages: Interner<Envelope<P::Message>>,
     snapshots: Interner<AppliedState>,
     histories: Interner<History>,
@@ -94,8 +94,8 @@ pub(crate) struct Cluster<P: Checkable> {
 
 impl<P: Checkable> Cluster<P> {
     pub(crate) fn new(scope: Scope) -> Result<Cluster<P>, EngineError> {
-        let (nodes, histories) = (Interner::<Node<P>>::new(), Interner::<History>::new());
-        let blank = (1..=NODES_MAX as u64).map(|id| Node::<P>::blank(NodeId(id), &scope));
+        let (nodes, histories) = (Interner::<ModelNode<P>>::new(), Interner::<History>::new());
+        let blank = (1..=NODES_MAX as u64).map(|id| ModelNode::<P>::blank(NodeId(id), &scope));
         let mut started = blank.collect::<Result<Vec<_>, _>>()?;
         let (mut history, mut violations) = (History::default(), InvariantSet::default());
         if P::FAMILY == Family::QuePaxa {
@@ -214,7 +214,7 @@ impl<P: Checkable> Cluster<P> {
         sent.any(|envelope| announces_decision(&envelope.message, |value| is_wanted(envelope.from, value)))
     }
 
-    fn has_node(&self, state: &State, is_wanted: impl Fn(&Node<P>) -> bool) -> bool {
+    fn has_node(&self, state: &State, is_wanted: impl Fn(&ModelNode<P>) -> bool) -> bool {
         state.nodes.iter().any(|node| is_wanted(&self.nodes.value(*node)))
     }
 
@@ -239,7 +239,7 @@ impl<P: Checkable> Cluster<P> {
     /// Returns the states that show that the snapshots have an effect.
     fn snapshot_properties(&self) -> Vec<Property<Self>> {
         let mut properties = vec![Property::sometimes("a snapshot is installed", |it: &Self, state| {
-            it.has_node(state, Node::has_installed)
+            it.has_node(state, ModelNode::has_installed)
         })];
         // Raft's first entry is a no-op, and QuePaxa's is applied everywhere before the search begins.
         if self.scope.commands + u8::from(P::FAMILY == Family::Raft) > 1 {
@@ -250,7 +250,7 @@ impl<P: Checkable> Cluster<P> {
         }
         if self.scope.crashes > 0 {
             properties.push(Property::sometimes("a node restarts from a snapshot", |it: &Self, state| {
-                it.has_node(state, Node::has_restarted_from_snapshot)
+                it.has_node(state, ModelNode::has_restarted_from_snapshot)
             }));
         }
         properties

@@ -61,7 +61,7 @@ pub(crate) enum Event<M> {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Node<P: Checkable> {
+pub(crate) struct ModelNode<P: Checkable> {
     id: NodeId,
     boot: u64,
     now: MonoTime,
@@ -77,16 +77,16 @@ pub(crate) struct Node<P: Checkable> {
 }
 
 pub(crate) struct Reaction<P: Checkable> {
-    pub(crate) node: Node<P>,
+    pub(crate) node: ModelNode<P>,
     pub(crate) sent: Vec<Envelope<P::Message>>,
     pub(crate) update: HistoryUpdate,
 }
 
-impl<P: Checkable> Node<P> {
-    pub(crate) fn blank(id: NodeId, scope: &Scope) -> Result<Node<P>, EngineError> {
+impl<P: Checkable> ModelNode<P> {
+    pub(crate) fn blank(id: NodeId, scope: &Scope) -> Result<ModelNode<P>, EngineError> {
         let membership = Some(AppliedMembership::initial(Arc::new(founders(scope))));
         let machine = AppliedState { membership, ..AppliedState::default() };
-        let mut node = Node {
+        let mut node = ModelNode {
             id,
             boot: 0,
             now: MonoTime::default(),
@@ -128,7 +128,7 @@ impl<P: Checkable> Node<P> {
         let mut reaction = step.unwrap_or_else(|_| {
             let mut update = HistoryUpdate::default();
             update.violations.insert(Invariant::NoFailure);
-            Reaction { node: Node { core: None, ..self.clone() }, sent: Vec::new(), update }
+            Reaction { node: ModelNode { core: None, ..self.clone() }, sent: Vec::new(), update }
         });
         if is_lowered::<P>(promised, reaction.node.disk.ballot()) {
             reaction.update.violations.insert(Invariant::DurableBallots);
@@ -162,7 +162,7 @@ impl<P: Checkable> Node<P> {
 }
 
 /// Lets node 1 campaign, and delivers all messages in order until none is left. Returns the updates of the history.
-pub(crate) fn elect_first_node<P: Checkable>(nodes: &mut [Node<P>], scope: &Scope) -> Vec<HistoryUpdate> {
+pub(crate) fn elect_first_node<P: Checkable>(nodes: &mut [ModelNode<P>], scope: &Scope) -> Vec<HistoryUpdate> {
     // The followers need a heartbeat to know that the leader is alive.
     let scope = Scope { slow_disks: 0, all_messages: true, bug: None, last_step: u8::MAX, ..scope.clone() };
     let (mut events, mut updates) = (VecDeque::from([(0, Event::Campaign)]), Vec::new());
@@ -235,7 +235,7 @@ struct Step<'a, P: Checkable> {
 }
 
 impl<'a, P: Checkable> Step<'a, P> {
-    fn new(node: Node<P>, scope: &'a Scope) -> Step<'a, P> {
+    fn new(node: ModelNode<P>, scope: &'a Scope) -> Step<'a, P> {
         Step { scope, reaction: Reaction { node, sent: Vec::new(), update: HistoryUpdate::default() } }
     }
 

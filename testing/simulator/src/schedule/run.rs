@@ -110,7 +110,7 @@ impl<P: Protocol> Run<P> {
     pub(super) fn new(case: &Case, knobs: &Knobs, plan: &FaultPlan, events_max: usize) -> Result<Run<P>, Violation> {
         let mut world = World::new(knobs.world(case.seed, events_max))?;
         world.checks.skip(P::SKIPPED_CHECKS);
-        world.record_answers();
+        world.record_responses();
         let nodes = knobs.nodes + knobs.spare_nodes;
         let mut clients = Clients::new(knobs.workload.clone(), nodes, case.seed ^ 0xc11e_4715);
         clients.keep_session_alive();
@@ -450,8 +450,8 @@ impl<P: Protocol> Run<P> {
             let action_due = self.actions.first_key_value().map_or(MonoTime::NEVER, |(key, _)| key.0);
             let operator_due = self.operator.as_ref().map_or(MonoTime::NEVER, Operator::wakes_at);
             let due = action_due.min(self.clients.wakes_at()).min(operator_due).min(until);
-            self.world.run_until_answered(due)?;
-            self.clients.receive_answers(&mut self.world)?;
+            self.world.run_until_response(due)?;
+            self.clients.receive_responses(&mut self.world)?;
             let now = self.world.now();
             if now < due {
                 continue;

@@ -9,7 +9,7 @@ use crate::checks::{Identity, Violation, same_value};
 use crate::disk::Disk;
 use crate::protocol::{Families, Family, Protocol};
 use crate::trace::Event;
-use crate::world::node::Node;
+use crate::world::node::SimulatedNode;
 use crate::world::{World, member};
 
 impl<P: Protocol> World<P> {
@@ -149,7 +149,7 @@ impl<P: Protocol> World<P> {
         let current = self.chosen_membership().version;
         self.requested_memberships.retain(|target| target.version >= current);
         let all = self.active_configurations();
-        let is_intact = |node: &Node<P>| {
+        let is_intact = |node: &SimulatedNode<P>| {
             let knows_another =
                 |members: &Arc<Membership>| members.members.get(&node.id).is_some_and(|it| it.store != node.store);
             !node.has_unusable_disk && !node.disk.is_damaged() && !all.iter().any(knows_another)

@@ -13,8 +13,8 @@ use crate::checks::Violation;
 use crate::faults::plan::CrashPoint;
 use crate::protocol::Protocol;
 use crate::trace::Event;
-use crate::world::answers::Answer;
 use crate::world::event_queue::Task;
+use crate::world::responses::Response;
 use crate::world::{World, disks};
 
 /// Digests are compared after batches that end at a multiple of this, since a digest hashes all tables.
@@ -134,7 +134,7 @@ impl<P: Protocol> World<P> {
             self.compare_digest(id)?;
         }
         self.record(Event::Applied(id, through));
-        let has_crashed = self.reach(id, CrashPoint::AfterApply)? || self.answer_clients(id, entries, replies)?;
+        let has_crashed = self.reach(id, CrashPoint::AfterApply)? || self.respond_to_clients(id, entries, replies)?;
         Ok((!has_crashed).then_some(through))
     }
 
@@ -169,7 +169,12 @@ impl<P: Protocol> World<P> {
 
     /// Responds to the clients before the engine is told of the batch, as the applier does. Returns true if the node
     /// has crashed in between.
-    fn answer_clients(&mut self, id: NodeId, entries: &[SharedEntry], replies: Vec<Bytes>) -> Result<bool, Violation> {
+    fn respond_to_clients(
+        &mut self,
+        id: NodeId,
+        entries: &[SharedEntry],
+        replies: Vec<Bytes>,
+    ) -> Result<bool, Violation> {
         let through = entries.last().map(|entry| entry.index).unwrap_or_default();
         for (entry, reply) in entries.iter().zip(replies) {
             if let Some(request) = entry.payload.request_id()
@@ -181,9 +186,9 @@ impl<P: Protocol> World<P> {
                     self.serve_read_at(id, request, through)?;
                 } else {
                     self.record(Event::Acknowledged(request, entry.index));
-                    self.answer(Answer::Done { id: request, reply });
+                    self.respond(Response::Done { id: request, reply });
                 }
-                if self.reach(id, CrashPoint::AfterAnswer)? {
+                if self.reach(id, CrashPoint::AfterResponse)? {
                     return Ok(true);
                 }
             }

@@ -48,15 +48,15 @@ impl Clock {
 
     /// Returns the earliest world time at which this clock reads `local` or later.
     pub(crate) fn world(&self, local: MonoTime) -> MonoTime {
-        let (last_lookup, answer) = self.last_lookup.get();
+        let (last_lookup, response) = self.last_lookup.get();
         if last_lookup == local {
-            return answer;
+            return response;
         }
         let ahead = local.micros.saturating_sub(self.local.micros);
         // Rounded up: an early wake-up would repeat until the deadline.
-        let answer = self.world + Duration::from_micros(ahead.saturating_mul(PARTS).div_ceil(self.rate()));
-        self.last_lookup.set((local, answer));
-        answer
+        let response = self.world + Duration::from_micros(ahead.saturating_mul(PARTS).div_ceil(self.rate()));
+        self.last_lookup.set((local, response));
+        response
     }
 
     /// The clock's microseconds per second of the world's time. The products above saturate only after months.

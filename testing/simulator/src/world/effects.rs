@@ -24,8 +24,8 @@ use crate::faults::plan::CrashPoint;
 use crate::network::{SendOutcome, SpanUs};
 use crate::protocol::{Family, Protocol};
 use crate::trace::{DropReason, Event, Packet};
-use crate::world::answers::Answer;
 use crate::world::event_queue::Task;
+use crate::world::responses::Response;
 use crate::world::{World, disks};
 
 /// A message with a larger value is not encoded, so that all nodes share the memory of its value.
@@ -395,7 +395,7 @@ impl<P: Protocol> ActionHandler<P::Message> for NodeActionHandler<'_, P> {
         for rejected in rejected {
             self.world.checks.rejected(rejected.id, &rejected.reason)?;
             self.world.pending_reads.remove(&rejected.id);
-            self.world.answer(Answer::Rejected { id: rejected.id, reason: rejected.reason.clone() });
+            self.world.respond(Response::Rejected { id: rejected.id, reason: rejected.reason.clone() });
             self.world.record(Event::Rejected(rejected));
         }
         Ok(())

@@ -8,7 +8,7 @@ use crate::protocol::Protocol;
 use crate::trace::{DropReason, Event, Packet};
 use crate::world::World;
 use crate::world::event_queue::{QueueKey, Task};
-use crate::world::node::Node;
+use crate::world::node::SimulatedNode;
 
 /// The unsynced data that survives a crash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -216,7 +216,7 @@ impl<P: Protocol> World<P> {
 
     /// Flushes a running node's tables to its disk. If the flush fails, the process exits.
     pub fn flush_tables(&mut self, id: NodeId) -> Result<(), Violation> {
-        let waits = |node: &&Node<P>| node.process.is_some() && node.tables.unflushed() > 0;
+        let waits = |node: &&SimulatedNode<P>| node.process.is_some() && node.tables.unflushed() > 0;
         let Some(node) = self.nodes.get(&id).filter(waits).filter(|_| !self.faults.is_disk_hung(id)) else {
             return Ok(());
         };
@@ -230,6 +230,6 @@ impl<P: Protocol> World<P> {
     }
 
     pub fn persisted(&self, id: NodeId) -> LogIndex {
-        self.nodes.get(&id).map_or(LogIndex::ZERO, Node::persisted)
+        self.nodes.get(&id).map_or(LogIndex::ZERO, SimulatedNode::persisted)
     }
 }

@@ -29,7 +29,7 @@ use crate::world::fault_injector::ArmedCrash;
 use crate::world::snapshots::{SnapshotState, TrimRequest};
 
 #[derive(Debug)]
-pub(crate) struct Node<P: Protocol> {
+pub(crate) struct SimulatedNode<P: Protocol> {
     pub(crate) id: NodeId,
     /// The number of the node's current or last process. It tags the simulator's events, and no node can read it.
     pub(crate) boot: u64,
@@ -114,10 +114,10 @@ fn memory_of(seed: u64) -> (usize, usize) {
     (bytes(seed), bytes(seed / 4))
 }
 
-impl<P: Protocol> Node<P> {
-    pub(crate) fn new(id: NodeId, clock: Clock) -> Node<P> {
+impl<P: Protocol> SimulatedNode<P> {
+    pub(crate) fn new(id: NodeId, clock: Clock) -> SimulatedNode<P> {
         let tables: Arc<MemoryTables> = Arc::default();
-        Node {
+        SimulatedNode {
             id,
             boot: 0,
             stored_boots: 0,
@@ -180,7 +180,7 @@ impl<P: Protocol> Node<P> {
         (deadline < MonoTime::NEVER).then(|| self.clock.world(deadline))
     }
 
-    /// As [`Node::timer_expires_at`], but `None` while the node is busy.
+    /// As [`SimulatedNode::timer_expires_at`], but `None` while the node is busy.
     pub(crate) fn wakes_at(&self) -> Option<MonoTime> {
         self.process.as_ref().filter(|process| process.busy.is_none())?;
         self.timer_expires_at()

@@ -9,7 +9,7 @@ use crate::protocol::Protocol;
 use crate::recording::{NodeState, Recorder};
 use crate::trace::Event;
 use crate::world::World;
-use crate::world::node::Node;
+use crate::world::node::SimulatedNode;
 
 impl<P: Protocol> World<P> {
     /// Records the events with these numbers. The next event has the number 0.
@@ -47,7 +47,7 @@ impl<P: Protocol> World<P> {
         }
     }
 
-    fn state_of(&self, node: &Node<P>) -> NodeState {
+    fn state_of(&self, node: &SimulatedNode<P>) -> NodeState {
         let no_writes = VecDeque::new();
         let pending = node.process.as_ref().map_or(&no_writes, |process| &process.writes);
         let mut state = NodeState::new(node.id, node.status().as_ref(), &node.disk, pending);

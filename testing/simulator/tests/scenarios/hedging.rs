@@ -124,7 +124,7 @@ fn a_hedging_delay_of_a_tenth_of_the_round_trip_keeps_the_history_linearizable()
         while sim.world.now() < until {
             clients.wake(&mut sim.world).unwrap();
             sim.run_for(Duration::from_millis(1));
-            clients.receive_answers(&mut sim.world).unwrap();
+            clients.receive_responses(&mut sim.world).unwrap();
         }
         let counts = sim.counts();
         assert!(counts.acknowledged > 50 && counts.reads_served > 30, "seed {seed}: {counts:?}");
@@ -156,7 +156,7 @@ fn decide_again(sim: &mut Sim<QuePaxa>, write: RequestId, late: Vec<Sent<QuePaxa
     sim.deliver_held(late);
     sim.converges(&ALL);
     assert_eq!(sim.counts().hedged_copies, copies + 1, "the command was not decided twice");
-    assert_eq!((sim.answers(write).len(), sim.world.acknowledged_at(write)), (1, first));
+    assert_eq!((sim.responses(write).len(), sim.world.acknowledged_at(write)), (1, first));
     assert_eq!(ALL.map(|node| sim.value(node, "k").unwrap()), ["x"; 3]);
 }
 

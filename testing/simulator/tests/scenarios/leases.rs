@@ -5,7 +5,7 @@ use std::time::Duration;
 use consensus_api::{LeaseTiming, MonoTime, ReadMode, Timing};
 use simulator::WorldConfig;
 use simulator::faults::plan::{Fault, Target};
-use simulator::world::Answer;
+use simulator::world::Response;
 
 use super::sim::{MessageNames, ONE, Sim, THREE, TWO, election_timeouts};
 
@@ -51,7 +51,7 @@ fn taken_over<P: MessageNames>(sim: &mut Sim<P>) -> Takeover {
         }
         let read = sim.read_by(ONE, "k", ReadMode::Lease);
         sim.run_for(Duration::from_millis(1));
-        let is_served = matches!(sim.answers(read).as_slice(), [Answer::Read { .. }, ..]);
+        let is_served = matches!(sim.responses(read).as_slice(), [Response::Read { .. }, ..]);
         if is_served && sim.leads(ONE) {
             served = Some(sim.world.now());
         }
@@ -147,9 +147,9 @@ fn a_leader_paused_past_its_lease_serves_no_read<P: MessageNames>() {
     sim.run(2);
     assert_eq!(sim.received(THREE, ONE, "Read"), 1, "node 1 received no read");
     for read in [first, other] {
-        let answers = sim.answers(read);
-        let is_refusal = |answer: &Answer| matches!(answer, Answer::Rejected { .. });
-        assert!(!answers.is_empty() && answers.iter().all(is_refusal), "{answers:?}");
+        let responses = sim.responses(read);
+        let is_refusal = |response: &Response| matches!(response, Response::Rejected { .. });
+        assert!(!responses.is_empty() && responses.iter().all(is_refusal), "{responses:?}");
     }
     assert_eq!(sim.read_value(retry).as_deref(), Some("xy"));
 }

@@ -156,8 +156,11 @@ fn a_replaced_leader_cannot_read_with_replies_of_removed_voters<P: MessageNames>
     let by_lease = sim.read_by(ONE, "k", ReadMode::Lease);
     sim.run(2);
     for read in [stale, by_lease] {
-        let answers = sim.answers(read);
-        assert!(!answers.iter().any(|answer| matches!(answer, simulator::world::Answer::Read { .. })), "{answers:?}");
+        let responses = sim.responses(read);
+        assert!(
+            !responses.iter().any(|response| matches!(response, simulator::world::Response::Read { .. })),
+            "{responses:?}"
+        );
     }
 }
 
@@ -415,7 +418,7 @@ fn a_lagging_node_cannot_read_with_replies_of_removed_voters<P: MessageNames>() 
     }
     let read = sim.read_by(THREE, "k", ReadMode::Quorum);
     sim.run(4);
-    assert_eq!(sim.answers(read), []);
+    assert_eq!(sim.responses(read), []);
 }
 
 /// Nodes 4 and 5 have replaced the voters 1, 2 and 3, which node 3 does not know. It stays a learner, so nodes 1 and 2
@@ -437,7 +440,7 @@ fn a_reader_that_learns_of_new_voters_must_ask_them<P: MessageNames>() {
     let read = sim.read_by(THREE, "k", ReadMode::Quorum);
     sim.run(4);
     assert!(sim.commit(THREE) >= sim.last(ONE).min(sim.last(TWO)), "the reader has not caught up with the old voters");
-    assert_eq!(sim.answers(read), []);
+    assert_eq!(sim.responses(read), []);
     sim.world.restore_links();
     sim.run(4);
     assert_eq!(sim.read_value(read).as_deref(), Some("y"));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use consensus_api::{Limits, ReadMode};
 use linearizability::{Action, CheckResult, Model, Outcome};
 use simulator::clients::{Clients, SessionWorkload, Workload};
-use simulator::world::{Answer, Survivors};
+use simulator::world::{Response, Survivors};
 
 use super::sim::{FIVE, FOUR, MessageNames, ONE, Sim, THREE, TWO, no_violation};
 
@@ -51,7 +51,7 @@ fn new_leader_reads<P: MessageNames>(mode: ReadMode) {
     let is_quorum_read = mode == ReadMode::Quorum || mode == ReadMode::Index && !has_heartbeats;
     assert!(is_told == is_quorum_read, "no quorum has reported its accepted slots");
     assert!(sim.commit(TWO) < index, "node 2 knows the commit index already");
-    assert_eq!(sim.answers(read), [], "node 2 served a read too early");
+    assert_eq!(sim.responses(read), [], "node 2 served a read too early");
     sim.exchange(&[TWO, THREE]);
     assert_eq!(sim.read_value(read).as_deref(), Some("x"));
 }
@@ -73,11 +73,11 @@ fn a_late_heartbeat_reply_does_not_confirm_a_later_read<P: MessageNames>() {
     let read = sim.read(ONE, "k");
     sim.deliver_held(late);
     assert!(sim.leads(ONE), "node 1 has stepped down");
-    assert_eq!(sim.answers(read), [], "a deposed leader served a read");
+    assert_eq!(sim.responses(read), [], "a deposed leader served a read");
     sim.exchange(&[ONE, TWO, THREE]);
     if P::READ_QUERY == P::HEARTBEAT {
-        let answers = sim.answers(read);
-        assert!(matches!(answers.as_slice(), [Answer::Rejected { .. }]), "{answers:?}");
+        let responses = sim.responses(read);
+        assert!(matches!(responses.as_slice(), [Response::Rejected { .. }]), "{responses:?}");
     } else {
         // A quorum read does not need the leadership.
         sim.run(1);
@@ -107,7 +107,7 @@ fn a_heartbeat_reply_of_an_earlier_epoch_confirms_no_read<P: MessageNames>() {
     assert!(sim.deliver_kind(ONE, FOUR, P::READ_QUERY) > 0);
     assert!(sim.deliver_kind(FOUR, ONE, P::READ_REPLY) > 0);
     sim.deliver_held(late);
-    assert_eq!(sim.answers(read), [], "only two of five have confirmed node 1");
+    assert_eq!(sim.responses(read), [], "only two of five have confirmed node 1");
     sim.deliver_kind(ONE, FIVE, P::READ_QUERY);
     sim.deliver_kind(FIVE, ONE, P::READ_REPLY);
     assert_eq!(sim.read_value(read).as_deref(), Some("x"));
@@ -180,7 +180,7 @@ fn a_timed_out_write_has_an_unknown_outcome<P: MessageNames>() {
     sim.crash(ONE);
     no_violation(sim.world.elapse(TIMEOUT));
     clients.wake(&mut sim.world).expect("no violation");
-    clients.receive_answers(&mut sim.world).expect("no violation");
+    clients.receive_responses(&mut sim.world).expect("no violation");
     assert_eq!((clients.history()[0].outcome, clients.history()[0].returned), (Outcome::Unknown, None));
 
     sim.elect(TWO, &[THREE]);
@@ -188,7 +188,7 @@ fn a_timed_out_write_has_an_unknown_outcome<P: MessageNames>() {
     clients.read_all_keys(&[TWO], sim.world.now());
     clients.wake(&mut sim.world).expect("no violation");
     sim.exchange(&[TWO, THREE]);
-    clients.receive_answers(&mut sim.world).expect("no violation");
+    clients.receive_responses(&mut sim.world).expect("no violation");
     assert!(clients.are_done());
     let Action::Get { value: found, .. } = &clients.history()[1].action else { panic!("no read at node 2") };
     assert_eq!(*found, Some(written), "the write was not applied");
@@ -221,7 +221,7 @@ fn a_write_given_up_in_a_session_has_an_unknown_outcome<P: MessageNames>() {
     clients.allow_operations(1, sim.world.now());
     clients.wake(&mut sim.world).expect("no violation");
     sim.stabilize();
-    clients.receive_answers(&mut sim.world).expect("no violation");
+    clients.receive_responses(&mut sim.world).expect("no violation");
     assert_eq!(sim.counts().sessions_opened, 1);
     sim.elapse(1);
     clients.wake(&mut sim.world).expect("no violation");
@@ -236,7 +236,7 @@ fn a_write_given_up_in_a_session_has_an_unknown_outcome<P: MessageNames>() {
     for _ in 0..40 {
         no_violation(sim.world.elapse(TIMEOUT));
         clients.wake(&mut sim.world).expect("no violation");
-        clients.receive_answers(&mut sim.world).expect("no violation");
+        clients.receive_responses(&mut sim.world).expect("no violation");
     }
     assert!(clients.are_done());
     let [written] = clients.history() else { panic!("a retry is not a new operation: {:?}", clients.history()) };

@@ -21,7 +21,7 @@ use replica::SnapshotSettings;
 use replica::transfer::TransferSettings;
 use simulator::faults::plan::{Fault, PlannedFault};
 use simulator::trace::{Event, Packet};
-use simulator::world::{Answer, LinkFaults, PacketFilter, SpanUs, Survivors};
+use simulator::world::{LinkFaults, PacketFilter, Response, SpanUs, Survivors};
 use simulator::{Family, Protocol, Switching, Violation, World, WorldConfig};
 
 pub(crate) const ONE: NodeId = NodeId(1);
@@ -107,7 +107,7 @@ pub(crate) type Sent<P> = Packet<<P as consensus_api::Engine>::Message>;
 pub(crate) struct Sim<P: MessageNames> {
     pub(crate) world: World<P>,
     history: Vec<Event<P::Message>>,
-    answers: Vec<Answer>,
+    responses: Vec<Response>,
     faults: u64,
     /// The session that was opened last.
     session: SessionId,
@@ -153,8 +153,8 @@ pub(crate) fn frequent_snapshots(entries: u64) -> SnapshotSettings {
 impl<P: MessageNames> Sim<P> {
     pub(crate) fn with(config: WorldConfig) -> Sim<P> {
         let mut world = no_violation(World::new(config));
-        world.record_answers();
-        Sim { world, history: Vec::new(), answers: Vec::new(), faults: 0, session: sessions::SESSION }
+        world.record_responses();
+        Sim { world, history: Vec::new(), responses: Vec::new(), faults: 0, session: sessions::SESSION }
     }
 
     /// A manual world without a leader.

@@ -6,7 +6,7 @@ use consensus_api::{
     Engine, EngineError, EngineName, Era, LeaseTiming, Limits, MonoTime, NodeId, ReadMode, Recovered, Rejection,
     RequestId, Timing,
 };
-use simulator::world::Answer;
+use simulator::world::Response;
 use simulator::{Switching, WorldConfig};
 use testkit::node::{config, voters};
 
@@ -236,7 +236,7 @@ fn a_lease_ends_with_its_era() {
         assert!(sim.acknowledged(y), "the new era waits for the old lease");
         let read = sim.read_by(ONE, "k", ReadMode::Lease);
         sim.run(1);
-        assert!(matches!(sim.answers(read).as_slice(), [Answer::Rejected { .. }]));
+        assert!(matches!(sim.responses(read).as_slice(), [Response::Rejected { .. }]));
     }
 }
 

@@ -79,7 +79,7 @@ fn a_leader_does_not_hand_over_without_an_election_quorum<P: MessageNames>() {
     let mut sim = split_after_two::<P>();
     let id = no_violation(sim.world.transfer_leadership(ONE, Some(TWO))).unwrap();
     sim.commits_write(ONE);
-    assert_eq!(sim.rejections(), [(id, Rejection::NoElectionQuorum { answering: 2, needed: 4 })]);
+    assert_eq!(sim.rejections(), [(id, Rejection::NoElectionQuorum { responding: 2, needed: 4 })]);
 }
 
 fn new_voters_must_be_able_to_elect_and_to_commit<P: MessageNames>() {
@@ -207,7 +207,7 @@ fn a_quorum_read_needs_an_election_quorum<P: MessageNames>() {
     let mut sim = split_after_two::<P>();
     let read = sim.read_by(THREE, "k", ReadMode::Quorum);
     sim.run(2);
-    assert!(sim.answers(read).is_empty(), "a majority lacks the write");
+    assert!(sim.responses(read).is_empty(), "a majority lacks the write");
     sim.world.restore_links();
     sim.run(2);
     assert_eq!(sim.read_value(read).as_deref(), Some("x"));

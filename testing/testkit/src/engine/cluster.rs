@@ -17,7 +17,7 @@ use consensus_api::{
     codec,
 };
 
-use super::node::Node;
+use super::node::EngineNode;
 
 /// The maximum virtual time to wait for an event.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -35,7 +35,7 @@ pub(crate) struct Cluster<E: Engine> {
     seed: u64,
     pub(crate) now: MonoTime,
     pub(crate) random: SeededRandom,
-    pub(crate) nodes: BTreeMap<NodeId, Node<E>>,
+    pub(crate) nodes: BTreeMap<NodeId, EngineNode<E>>,
     pub(crate) network: VecDeque<Packet>,
     pub(crate) snapshots: Vec<(NodeId, SendSnapshot)>,
     /// Nodes that can neither send nor receive.
@@ -113,15 +113,15 @@ impl<E: Engine> Cluster<E> {
             options: Default::default(),
             first_engine: None,
         };
-        self.nodes.insert(node, Node::blank(config, &self.founders));
+        self.nodes.insert(node, EngineNode::blank(config, &self.founders));
         self.start(node);
     }
 
-    pub(crate) fn node(&self, node: NodeId) -> &Node<E> {
+    pub(crate) fn node(&self, node: NodeId) -> &EngineNode<E> {
         &self.nodes[&node]
     }
 
-    pub(crate) fn node_mut(&mut self, node: NodeId) -> &mut Node<E> {
+    pub(crate) fn node_mut(&mut self, node: NodeId) -> &mut EngineNode<E> {
         self.nodes.get_mut(&node).expect("a node of this cluster")
     }
 
@@ -130,7 +130,7 @@ impl<E: Engine> Cluster<E> {
     }
 
     pub(crate) fn running(&self) -> Vec<NodeId> {
-        self.nodes.values().filter(|node| node.engine.is_some()).map(Node::id).collect()
+        self.nodes.values().filter(|node| node.engine.is_some()).map(EngineNode::id).collect()
     }
 
     pub(crate) fn status(&self, node: NodeId) -> Option<EngineStatus> {
@@ -285,7 +285,7 @@ impl<E: Engine> Cluster<E> {
         true
     }
 
-    pub(crate) fn answer_log_reads(&mut self, node: NodeId) -> bool {
+    pub(crate) fn serve_log_reads(&mut self, node: NodeId) -> bool {
         let wanted: Vec<LogRead> = std::mem::take(&mut self.node_mut(node).log_reads);
         for wanted in &wanted {
             let entries = self.node(node).disk.read(*wanted);
@@ -297,7 +297,7 @@ impl<E: Engine> Cluster<E> {
     /// Trims the log up to the last entry in the durable tables.
     pub(crate) fn trim(&mut self, node: NodeId) {
         self.sync(node, usize::MAX);
-        let Node { disk, durable_tables, .. } = self.node_mut(node);
+        let EngineNode { disk, durable_tables, .. } = self.node_mut(node);
         let base = disk.position(durable_tables.position.index);
         if base.index > disk.base.index && disk.entries.contains_key(&base.index) {
             disk.trim(base);
@@ -310,7 +310,7 @@ impl<E: Engine> Cluster<E> {
         let source = self.node(from);
         let (base, tables) =
             (source.disk.position(source.durable_tables.position.index), source.durable_tables.clone());
-        let is_needed = |target: &Node<E>| target.engine.is_some() && base.index > target.tables.position.index;
+        let is_needed = |target: &EngineNode<E>| target.engine.is_some() && base.index > target.tables.position.index;
         let reaches = self.reaches(from, wanted.to) && is_needed(self.node(wanted.to));
         if !reaches || base.index < wanted.at_least {
             return;
@@ -334,7 +334,7 @@ impl<E: Engine> Cluster<E> {
         for _ in 0..100_000 {
             let mut is_busy = false;
             for node in self.ids() {
-                is_busy |= self.sync(node, usize::MAX) | self.answer_log_reads(node) | self.apply(node);
+                is_busy |= self.sync(node, usize::MAX) | self.serve_log_reads(node) | self.apply(node);
             }
             for packet in std::mem::take(&mut self.network) {
                 is_busy = true;
@@ -363,7 +363,7 @@ impl<E: Engine> Cluster<E> {
                 return;
             }
             assert!(self.now < end, "timeout after {TIMEOUT:?} of virtual time while waiting for {what}");
-            let deadline = |node: &Node<E>| node.engine.as_ref().map_or(MonoTime::NEVER, Engine::deadline);
+            let deadline = |node: &EngineNode<E>| node.engine.as_ref().map_or(MonoTime::NEVER, Engine::deadline);
             let next = self.nodes.values().map(deadline).min().unwrap_or(MonoTime::NEVER);
             self.now = next.min(self.now + ELECTION_TIMEOUT).max(self.now + Duration::from_millis(1));
             for node in self.ids() {

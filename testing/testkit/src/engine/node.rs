@@ -29,7 +29,7 @@ impl Disk {
     }
 }
 
-pub(crate) struct Node<E: Engine> {
+pub(crate) struct EngineNode<E: Engine> {
     pub(crate) config: EngineConfig,
     /// The engine, or `None` while the node is down.
     pub(crate) engine: Option<E>,
@@ -47,12 +47,12 @@ pub(crate) struct Node<E: Engine> {
     pub(crate) sequence: u64,
 }
 
-impl<E: Engine> Node<E> {
+impl<E: Engine> EngineNode<E> {
     /// Creates a node with a blank disk, without starting it.
-    pub(crate) fn blank(config: EngineConfig, founders: &Membership) -> Node<E> {
+    pub(crate) fn blank(config: EngineConfig, founders: &Membership) -> EngineNode<E> {
         let membership = Some(AppliedMembership::initial(Arc::new(founders.clone())));
         let tables = AppliedState { membership, ..AppliedState::default() };
-        Node {
+        EngineNode {
             config,
             engine: None,
             disk: Disk::default(),
@@ -80,7 +80,7 @@ impl<E: Engine> Node<E> {
         config.boot = consensus_api::random::SeededRandom::new(config.boot).next_u64();
         let (disk, durable_tables) = (self.disk.clone(), self.durable_tables.clone());
         let tables = durable_tables.clone();
-        *self = Node { disk, durable_tables, tables, ..Node::blank(config, &Membership::default()) };
+        *self = EngineNode { disk, durable_tables, tables, ..EngineNode::blank(config, &Membership::default()) };
     }
 
     pub(crate) fn start(&mut self, now: MonoTime) {

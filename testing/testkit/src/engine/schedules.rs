@@ -40,7 +40,7 @@ impl<E: Engine> Cluster<E> {
                 self.propose(node);
             }
             85..92 => {
-                self.answer_log_reads(node);
+                self.serve_log_reads(node);
             }
             _ => {
                 self.apply(node);

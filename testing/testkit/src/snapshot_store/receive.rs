@@ -53,7 +53,7 @@ pub fn bytes_at_another_offset_are_ignored<D: SnapshotDisk>(blank: &mut dyn FnMu
 }
 
 /// Checks that starting to receive another snapshot cancels the current transfer.
-pub fn a_new_transfer_replaces_the_present_one<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D) {
+pub fn a_new_transfer_replaces_the_current_one<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D) {
     let (source, first, mut disk) = pair(blank, 40);
     let stream = source.stream(&first, PIECE_BYTES);
     source.write(41..=70);

@@ -71,9 +71,9 @@ impl<P: Protocol> ProtocolEngine<P> {
         let (members, quorum) = (self.protocol.status().membership, self.config.write_quorum);
         let is_active = |node: &&NodeId| **node == self.config.node || self.protocol.is_active(**node);
         for voters in [&members.voters, &members.outgoing] {
-            let (answering, needed) = (voters.iter().filter(is_active).count(), quorum.election_size(voters.len()));
-            if needed > quorum.write_size(voters.len()) && answering < needed {
-                return Err(Rejection::NoElectionQuorum { answering, needed });
+            let (responding, needed) = (voters.iter().filter(is_active).count(), quorum.election_size(voters.len()));
+            if needed > quorum.write_size(voters.len()) && responding < needed {
+                return Err(Rejection::NoElectionQuorum { responding, needed });
             }
         }
         Ok(())

@@ -160,7 +160,7 @@ fn rejected(error: GrpcError) -> Failure {
     Failure::Rejected(match error {
         GrpcError::Connect(_) => "cannot connect".into(),
         GrpcError::Broken(_) => "connection lost".into(),
-        GrpcError::Timeout => "no answer in time".into(),
+        GrpcError::Timeout => "no response in time".into(),
         GrpcError::Malformed | GrpcError::TooLarge { .. } => "other".into(),
         GrpcError::Status { code, .. } => format!("gRPC status {code}").into(),
     })

@@ -305,7 +305,7 @@ mod tests {
     // The tests in kv-service/tests/command_line run each change end to end.
 
     #[test]
-    fn if_another_node_than_the_leader_answers_the_leader_decides() {
+    fn if_another_node_than_the_leader_responds_the_leader_decides() {
         let mut from_follower = with(member(4, false, None));
         from_follower.members.iter_mut().for_each(|member| (member.matched_index, member.behind) = (None, None));
         let promote = Request::Add(MemberRequest { id: 4, ..Default::default() });

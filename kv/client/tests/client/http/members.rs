@@ -6,12 +6,12 @@ use kv_client::protocol::{ErrorCode, MemberRequest};
 use kv_client::{HttpClient, HttpError, Removal};
 use serde_json::{Value, json};
 
-use super::node::{Action, ClosedPort, Node};
+use super::node::{Action, ClosedPort, FakeHttpNode};
 
 /// Longer than any of this takes.
 const LONG: Duration = Duration::from_secs(10);
 
-fn client_of(nodes: &[&Node]) -> HttpClient {
+fn client_of(nodes: &[&FakeHttpNode]) -> HttpClient {
     HttpClient::new(nodes.iter().map(|node| node.endpoint())).unwrap()
 }
 
@@ -42,9 +42,9 @@ fn fourth() -> MemberRequest {
 
 #[tokio::test]
 async fn the_members_are_read_from_the_leader() {
-    let leader = Node::start([Action::ok(members(3, Some(7)))]).await;
+    let leader = FakeHttpNode::start([Action::ok(members(3, Some(7)))]).await;
     let location = format!("http://{}/v1/members?redirect=1", leader.endpoint());
-    let follower = Node::start([Action::Redirect(location)]).await;
+    let follower = FakeHttpNode::start([Action::Redirect(location)]).await;
     let reply = client_of(&[&follower]).members(LONG).await.unwrap();
     assert_eq!((reply.version, reply.members[0].behind), (3, Some(7)));
     assert_eq!(follower.seen()[0].line, "GET /v1/members?redirect=1");
@@ -55,7 +55,7 @@ async fn the_members_are_read_from_the_leader() {
 async fn the_members_are_read_from_any_node_if_the_leader_is_unreachable() {
     let gone = ClosedPort::new();
     for first in [Action::error(503, "no_leader"), Action::Redirect(format!("http://{}/v1/members", gone.endpoint()))] {
-        let node = Node::start([first, Action::ok(members(3, None))]).await;
+        let node = FakeHttpNode::start([first, Action::ok(members(3, None))]).await;
         let reply = client_of(&[&node]).members(LONG).await.unwrap();
         assert_eq!(reply.members[0].behind, None);
         assert_eq!(node.seen()[1].line, "GET /v1/members");
@@ -65,16 +65,17 @@ async fn the_members_are_read_from_any_node_if_the_leader_is_unreachable() {
 #[tokio::test]
 async fn a_second_redirect_is_not_followed() {
     let closed = ClosedPort::new();
-    let second = Node::start([Action::Redirect(format!("http://{}/", closed.endpoint()))]).await;
+    let second = FakeHttpNode::start([Action::Redirect(format!("http://{}/", closed.endpoint()))]).await;
     let there = Action::Redirect(format!("http://{}/v1/members?redirect=1", second.endpoint()));
-    let first = Node::start([there, Action::ok(members(3, None))]).await;
+    let first = FakeHttpNode::start([there, Action::ok(members(3, None))]).await;
     assert_eq!(client_of(&[&first]).members(LONG).await.unwrap().members[0].behind, None);
     assert_eq!((first.seen().len(), second.seen().len()), (2, 1));
 }
 
 #[tokio::test]
 async fn a_repeated_member_request_is_identical() {
-    let (disconnecting, healthy) = (Node::start([Action::Disconnect]).await, Node::start([Action::ok(added(4))]).await);
+    let (disconnecting, healthy) =
+        (FakeHttpNode::start([Action::Disconnect]).await, FakeHttpNode::start([Action::ok(added(4))]).await);
     let reply = client_of(&[&disconnecting, &healthy]).add_member(&fourth(), LONG).await.unwrap();
     assert_eq!((reply.members.version, reply.founders.len()), (4, 1));
     let (first, second) = (&disconnecting.seen()[0], &healthy.seen()[0]);
@@ -95,7 +96,7 @@ async fn a_rejected_change_is_final_and_has_its_code() {
         (400, ErrorCode::BadInput),
     ] {
         let name = serde_json::to_value(code).unwrap();
-        let node = Node::start([Action::error(status, name.as_str().unwrap()), Action::ok(added(4))]).await;
+        let node = FakeHttpNode::start([Action::error(status, name.as_str().unwrap()), Action::ok(added(4))]).await;
         let error = client_of(&[&node]).add_member(&fourth(), LONG).await.unwrap_err();
         assert_eq!((error.code(), node.seen().len()), (Some(code), 1), "{error}");
     }
@@ -103,7 +104,7 @@ async fn a_rejected_change_is_final_and_has_its_code() {
 
 #[tokio::test]
 async fn removing_a_missing_member_is_not_an_error() {
-    let node = Node::start([Action::ok(members(5, None)), Action::error(404, "not_found")]).await;
+    let node = FakeHttpNode::start([Action::ok(members(5, None)), Action::error(404, "not_found")]).await;
     let client = client_of(&[&node]);
     let Removal::Done(left) = client.remove_member(4, LONG).await.unwrap() else { panic!("not removed") };
     assert_eq!(left.version, 5);
@@ -114,7 +115,7 @@ async fn removing_a_missing_member_is_not_an_error() {
 #[tokio::test]
 async fn leadership_is_transferred_to_a_named_voter_or_to_any() {
     let done = || Action::ok(json!({"leader_id": 3}));
-    let node = Node::start([done(), done()]).await;
+    let node = FakeHttpNode::start([done(), done()]).await;
     let client = client_of(&[&node]);
     assert_eq!(client.transfer(Some(3), LONG).await.unwrap().leader_id, Some(3));
     assert_eq!(client.transfer(None, LONG).await.unwrap().leader_id, Some(3));
@@ -124,19 +125,22 @@ async fn leadership_is_transferred_to_a_named_voter_or_to_any() {
 
 #[tokio::test]
 async fn a_failed_transfer_is_not_retried() {
-    let (node, other) = (Node::start([Action::error(503, "transfer_failed")]).await, Node::start([]).await);
+    let (node, other) =
+        (FakeHttpNode::start([Action::error(503, "transfer_failed")]).await, FakeHttpNode::start([]).await);
     let error = client_of(&[&node, &other]).transfer(Some(3), LONG).await.unwrap_err();
     assert_eq!(error.code(), Some(ErrorCode::TransferFailed));
     assert_eq!((node.seen().len(), other.seen().len()), (1, 0));
 }
 
 #[tokio::test]
-async fn a_transfer_with_a_lost_answer_is_repeated_only_if_it_names_a_node() {
-    let (disconnecting, healthy) =
-        (Node::start([Action::Disconnect]).await, Node::start([Action::ok(json!({"leader_id": 3}))]).await);
+async fn a_transfer_with_a_lost_response_is_repeated_only_if_it_names_a_node() {
+    let (disconnecting, healthy) = (
+        FakeHttpNode::start([Action::Disconnect]).await,
+        FakeHttpNode::start([Action::ok(json!({"leader_id": 3}))]).await,
+    );
     let error = client_of(&[&disconnecting, &healthy]).transfer(None, LONG).await.unwrap_err();
     assert!(matches!(error, HttpError::Unknown { .. }), "{error}");
     assert_eq!(healthy.seen().len(), 0);
-    let disconnecting = Node::start([Action::Disconnect]).await;
+    let disconnecting = FakeHttpNode::start([Action::Disconnect]).await;
     assert_eq!(client_of(&[&disconnecting, &healthy]).transfer(Some(3), LONG).await.unwrap().leader_id, Some(3));
 }

@@ -18,7 +18,7 @@ use tokio::task::JoinHandle;
 /// What the node does with a request after reading it.
 #[derive(Clone, Debug)]
 pub(crate) enum Action {
-    Answer {
+    Response {
         status: u16,
         headers: Vec<(&'static str, &'static str)>,
         body: String,
@@ -36,12 +36,12 @@ pub(crate) enum Action {
 
 impl Action {
     pub(crate) fn ok(body: serde_json::Value) -> Action {
-        Action::Answer { status: 200, headers: vec![], body: body.to_string() }
+        Action::Response { status: 200, headers: vec![], body: body.to_string() }
     }
 
     pub(crate) fn error(status: u16, code: &str) -> Action {
         let body = serde_json::json!({"error": code, "message": format!("about {code}"), "leader": 2});
-        Action::Answer { status, headers: vec![], body: body.to_string() }
+        Action::Response { status, headers: vec![], body: body.to_string() }
     }
 }
 
@@ -63,31 +63,31 @@ struct Script {
 }
 
 #[derive(Debug)]
-pub(crate) struct Node {
+pub(crate) struct FakeHttpNode {
     pub(crate) address: SocketAddr,
     script: Arc<Mutex<Script>>,
     task: JoinHandle<()>,
 }
 
-impl Drop for Node {
+impl Drop for FakeHttpNode {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
-impl Node {
+impl FakeHttpNode {
     /// A node that takes one action for each request, and disconnects when there are none left.
-    pub(crate) async fn start(actions: impl IntoIterator<Item = Action>) -> Node {
+    pub(crate) async fn start(actions: impl IntoIterator<Item = Action>) -> FakeHttpNode {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let script = Arc::new(Mutex::new(Script { actions: actions.into_iter().collect(), ..Script::default() }));
         let task = tokio::spawn(serve(listener, script.clone()));
-        Node { address, script, task }
+        FakeHttpNode { address, script, task }
     }
 
     /// A node that accepts connections, but responds to nothing.
-    pub(crate) async fn paused() -> Node {
-        let node = Node::start(vec![Action::Hang; 100]).await;
+    pub(crate) async fn paused() -> FakeHttpNode {
+        let node = FakeHttpNode::start(vec![Action::Hang; 100]).await;
         node.script.lock().unwrap().is_paused = true;
         node
     }
@@ -130,14 +130,17 @@ async fn serve(listener: TcpListener, script: Arc<Mutex<Script>>) {
         let (stream, _) = listener.accept().await.unwrap();
         script.lock().unwrap().connections += 1;
         let script = script.clone();
-        let answer = service_fn(move |request| answer(script.clone(), request));
-        let connection = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), answer);
+        let response = service_fn(move |request| respond(script.clone(), request));
+        let connection = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), response);
         // Fails if the script disconnects.
         tokio::spawn(async move { connection.await.is_ok() });
     }
 }
 
-async fn answer(script: Arc<Mutex<Script>>, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Disconnected> {
+async fn respond(
+    script: Arc<Mutex<Script>>,
+    request: Request<Incoming>,
+) -> Result<Response<Full<Bytes>>, Disconnected> {
     let (head, body) = request.into_parts();
     let body = body.collect().await.map_err(|_| Disconnected)?.to_bytes();
     let line = format!("{} {}", head.method, head.uri);
@@ -156,7 +159,7 @@ async fn answer(script: Arc<Mutex<Script>>, request: Request<Incoming>) -> Resul
         action = *later;
     }
     match action {
-        Action::Answer { status, headers, body } => {
+        Action::Response { status, headers, body } => {
             let response = Response::builder().status(status);
             let response = headers.into_iter().fold(response, |response, (name, value)| response.header(name, value));
             Ok(response.body(Full::new(body.into())).unwrap())

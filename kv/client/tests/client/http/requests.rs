@@ -9,9 +9,9 @@ use kv_client::{
 };
 use serde_json::json;
 
-use super::node::{Action, Node};
+use super::node::{Action, FakeHttpNode};
 
-fn client(node: &Node) -> HttpClient {
+fn client(node: &FakeHttpNode) -> HttpClient {
     HttpClient::new([node.endpoint()]).unwrap()
 }
 
@@ -25,7 +25,7 @@ fn expecting(expect: Expect) -> WriteOptions {
 
 #[tokio::test]
 async fn a_put_sends_the_raw_value_and_the_encoded_key() {
-    let node = Node::start([written()]).await;
+    let node = FakeHttpNode::start([written()]).await;
     let reply = client(&node).put(b"a/b \xff", "value".into(), WriteOptions::default()).await.unwrap();
     assert_eq!(reply, Written { version: 2, revision: 7 });
     let seen = &node.seen()[0];
@@ -34,7 +34,7 @@ async fn a_put_sends_the_raw_value_and_the_encoded_key() {
 
 #[tokio::test]
 async fn each_condition_has_its_own_parameter_or_header() {
-    let node = Node::start([written(), written(), written()]).await;
+    let node = FakeHttpNode::start([written(), written(), written()]).await;
     let client = client(&node);
     client.put(b"k", "v".into(), expecting(Expect::Version(0))).await.unwrap();
     client.append(b"k", "v".into(), expecting(Expect::ModRevision(9))).await.unwrap();
@@ -51,7 +51,7 @@ async fn each_condition_has_its_own_parameter_or_header() {
 #[tokio::test]
 async fn a_get_returns_the_value_and_the_numbers_in_the_headers() {
     let headers = vec![("etag", "\"5\""), ("quorate-version", "3"), ("quorate-revision", "11")];
-    let node = Node::start([Action::Answer { status: 200, headers, body: "value".into() }]).await;
+    let node = FakeHttpNode::start([Action::Response { status: 200, headers, body: "value".into() }]).await;
     let options = ReadOptions { consistency: Consistency::Stale, ..ReadOptions::default() };
     let value = client(&node).get(b"k", options).await.unwrap();
     assert_eq!(value, Some(Value { value: "value".into(), version: 3, mod_revision: 5, revision: 11 }));
@@ -60,23 +60,23 @@ async fn a_get_returns_the_value_and_the_numbers_in_the_headers() {
 
 #[tokio::test]
 async fn a_missing_key_is_none_and_a_missing_path_is_an_error() {
-    let no_path = Action::Answer { status: 404, headers: vec![], body: "no such page".into() };
-    let node = Node::start([Action::error(404, "not_found"), no_path]).await;
+    let no_path = Action::Response { status: 404, headers: vec![], body: "no such page".into() };
+    let node = FakeHttpNode::start([Action::error(404, "not_found"), no_path]).await;
     assert_eq!(client(&node).get(b"k", ReadOptions::default()).await, Ok(None));
     let error = client(&node).get(b"k", ReadOptions::default()).await.unwrap_err();
     assert!(matches!(error, HttpError::Api { status: 404, ref message, .. } if message == "no such page"), "{error}");
 }
 
 #[tokio::test]
-async fn an_answer_without_the_expected_headers_is_invalid() {
-    let node = Node::start([Action::Answer { status: 200, headers: vec![], body: "value".into() }]).await;
+async fn a_response_without_the_expected_headers_is_invalid() {
+    let node = FakeHttpNode::start([Action::Response { status: 200, headers: vec![], body: "value".into() }]).await;
     let error = client(&node).get(b"k", ReadOptions::default()).await.unwrap_err();
     assert!(matches!(error, HttpError::InvalidReply { .. }), "{error}");
 }
 
 #[tokio::test]
 async fn a_delete_says_whether_the_key_existed() {
-    let node = Node::start([Action::ok(json!({"deleted": false, "revision": 7}))]).await;
+    let node = FakeHttpNode::start([Action::ok(json!({"deleted": false, "revision": 7}))]).await;
     let reply = client(&node).delete(b"k", WriteOptions::default()).await.unwrap();
     assert_eq!(reply, Deleted { deleted: false, revision: 7 });
     assert_eq!(node.seen()[0].line, "DELETE /v1/kv/k");
@@ -85,7 +85,7 @@ async fn a_delete_says_whether_the_key_existed() {
 #[tokio::test]
 async fn a_scan_sends_its_range_and_limit() {
     let item = json!({"key": "YQ==", "value": "MQ==", "version": 1, "create_revision": 1, "mod_revision": 1});
-    let node = Node::start([Action::ok(json!({"items": [item], "more": true, "revision": 9}))]).await;
+    let node = FakeHttpNode::start([Action::ok(json!({"items": [item], "more": true, "revision": 9}))]).await;
     let request =
         ScanRequest { start: Some("a&b".into()), end: Some("c".into()), limit: Some(1), ..ScanRequest::default() };
     let reply = client(&node).scan(&request, ReadOptions::default()).await.unwrap();
@@ -96,7 +96,7 @@ async fn a_scan_sends_its_range_and_limit() {
 #[tokio::test]
 async fn a_transaction_is_sent_as_json() {
     let body = json!({"succeeded": false, "revision": 4, "results": [{"op": "get", "item": null}]});
-    let node = Node::start([Action::ok(body)]).await;
+    let node = FakeHttpNode::start([Action::ok(body)]).await;
     let request = Txn::new().when(Compare::version("k", 1)).otherwise(Operation::get("k"));
     let reply = client(&node).txn(&request, Duration::from_secs(5)).await.unwrap();
     assert_eq!((reply.succeeded, reply.results), (false, vec![OperationResult::Got { item: None }]));
@@ -117,7 +117,7 @@ async fn a_status_is_read_with_every_field() {
         }],
         "something_newer": 1,
     });
-    let node = Node::start([Action::ok(body)]).await;
+    let node = FakeHttpNode::start([Action::ok(body)]).await;
     let status = client(&node).status(Duration::from_secs(5)).await.unwrap();
     assert_eq!((status.role, status.ballot), (RoleReply::Leader, BallotReply { round: 3, node: 1 }));
     assert_eq!((status.leader_id, status.members.len()), (Some(1), 1));
@@ -125,7 +125,7 @@ async fn a_status_is_read_with_every_field() {
 
 #[tokio::test]
 async fn connections_are_reused() {
-    let node = Node::start([written(), written(), written()]).await;
+    let node = FakeHttpNode::start([written(), written(), written()]).await;
     let client = client(&node);
     for _ in 0..3 {
         client.put(b"k", "v".into(), WriteOptions::default()).await.unwrap();
@@ -135,7 +135,7 @@ async fn connections_are_reused() {
 
 #[tokio::test]
 async fn an_empty_key_is_rejected_without_a_request() {
-    let node = Node::start([]).await;
+    let node = FakeHttpNode::start([]).await;
     assert_eq!(client(&node).get(b"", ReadOptions::default()).await, Err(HttpError::EmptyKey));
     assert_eq!(node.connections(), 0);
 }

@@ -6,7 +6,7 @@ use kv_client::protocol::ErrorCode;
 use kv_client::{HttpClient, HttpError, HttpSession, Txn, WriteOptions};
 use serde_json::json;
 
-use super::node::{Action, Node, Seen};
+use super::node::{Action, FakeHttpNode, Seen};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const ID: &str = "000102030405060708090a0b0c0d0e0f";
@@ -21,12 +21,12 @@ fn alive(ttl_ms: u64, next_request: u64) -> Action {
 }
 
 /// A node that renews the session, and then does this.
-async fn first_node(actions: impl IntoIterator<Item = Action>) -> Node {
-    Node::start([alive(60_000, 1)].into_iter().chain(actions)).await
+async fn first_node(actions: impl IntoIterator<Item = Action>) -> FakeHttpNode {
+    FakeHttpNode::start([alive(60_000, 1)].into_iter().chain(actions)).await
 }
 
 /// A session that was opened elsewhere. The first node renews it.
-async fn session(nodes: &[&Node]) -> HttpSession {
+async fn session(nodes: &[&FakeHttpNode]) -> HttpSession {
     let client = HttpClient::new(nodes.iter().map(|node| node.endpoint())).unwrap();
     client.resume_session(ID.parse().unwrap(), None, TIMEOUT).await.unwrap()
 }
@@ -41,9 +41,9 @@ fn tag(seen: &Seen) -> [&str; 3] {
 }
 
 #[tokio::test]
-async fn a_write_with_a_lost_answer_is_repeated_elsewhere_under_its_number() {
+async fn a_write_with_a_lost_response_is_repeated_elsewhere_under_its_number() {
     for failure in [Action::Disconnect, Action::error(504, "unknown_outcome")] {
-        let (failing, healthy) = (first_node([failure]).await, Node::start([written(), written()]).await);
+        let (failing, healthy) = (first_node([failure]).await, FakeHttpNode::start([written(), written()]).await);
         let session = session(&[&failing, &healthy]).await;
         assert_eq!(put(&session, TIMEOUT).await, Ok(1));
         assert_eq!(put(&session, TIMEOUT).await, Ok(1));
@@ -55,7 +55,7 @@ async fn a_write_with_a_lost_answer_is_repeated_elsewhere_under_its_number() {
 
 #[tokio::test]
 async fn a_write_does_not_wait_for_a_hanging_node_until_its_timeout() {
-    let (hung, healthy) = (first_node([Action::Hang]).await, Node::start([written()]).await);
+    let (hung, healthy) = (first_node([Action::Hang]).await, FakeHttpNode::start([written()]).await);
     assert_eq!(put(&session(&[&hung, &healthy]).await, Duration::from_secs(3)).await, Ok(1));
 }
 
@@ -94,10 +94,10 @@ async fn a_rejection_by_another_node_leaves_the_outcome_of_an_earlier_copy_unkno
         ("too_large", Action::error(413, "too_large")),
         ("unsupported", Action::error(501, "unsupported")),
         ("not_found", Action::error(404, "not_found")),
-        ("revision 9", Action::Answer { status: 410, headers: vec![], body: compacted }),
+        ("revision 9", Action::Response { status: 410, headers: vec![], body: compacted }),
     ];
     for (word, rejection) in rejections {
-        let (failing, other) = (first_node([Action::Disconnect]).await, Node::start([rejection.clone()]).await);
+        let (failing, other) = (first_node([Action::Disconnect]).await, FakeHttpNode::start([rejection.clone()]).await);
         let error = put(&session(&[&failing, &other]).await, TIMEOUT).await.unwrap_err();
         assert!(matches!(&error, HttpError::Unknown { reason } if reason.contains(word)), "{word}: {error}");
         // The first copy's answer is definite.
@@ -127,7 +127,7 @@ async fn a_transaction_has_a_session_number() {
 #[tokio::test]
 async fn a_session_is_opened_renewed_and_closed_under_the_clusters_id() {
     let ended = Action::ok(json!({"ended": true, "revision": 7}));
-    let node = Node::start([Action::Disconnect, alive(1000, 1), alive(1000, 9), ended]).await;
+    let node = FakeHttpNode::start([Action::Disconnect, alive(1000, 1), alive(1000, 9), ended]).await;
     let client = HttpClient::new([node.endpoint()]).unwrap();
     let session = client.open_session(Duration::from_millis(10), TIMEOUT).await.unwrap();
     assert_eq!((session.id().to_string(), session.ttl()), (ID.to_owned(), Duration::from_secs(1)));
@@ -143,7 +143,7 @@ async fn a_session_is_opened_renewed_and_closed_under_the_clusters_id() {
 
 #[tokio::test]
 async fn a_resumed_session_goes_on_with_the_numbers_that_the_cluster_names() {
-    let node = Node::start([alive(60_000, 4096), written()]).await;
+    let node = FakeHttpNode::start([alive(60_000, 4096), written()]).await;
     put(&session(&[&node]).await, TIMEOUT).await.unwrap();
     assert_eq!(tag(&node.seen()[1]), [ID, "4096", "4096"]);
 }
@@ -161,7 +161,7 @@ async fn an_ephemeral_put_sends_its_parameter() {
 
 #[tokio::test]
 async fn keep_returns_when_the_session_has_expired() {
-    let node = Node::start([alive(900, 1), alive(900, 1), Action::error(409, "session_expired")]).await;
+    let node = FakeHttpNode::start([alive(900, 1), alive(900, 1), Action::error(409, "session_expired")]).await;
     let error = session(&[&node]).await.keep().await;
     assert_eq!((error.code(), node.seen().len()), (Some(ErrorCode::SessionExpired), 3));
 }
@@ -169,7 +169,7 @@ async fn keep_returns_when_the_session_has_expired() {
 #[tokio::test]
 async fn a_session_is_confirmed_from_when_the_renewal_was_sent() {
     let delay = Duration::from_millis(50);
-    let node = Node::start([Action::Delay { after: delay, action: Box::new(alive(900, 1)) }]).await;
+    let node = FakeHttpNode::start([Action::Delay { after: delay, action: Box::new(alive(900, 1)) }]).await;
     let client = HttpClient::new([node.endpoint()]).unwrap();
     let session = client.open_session(Duration::from_millis(900), TIMEOUT).await.unwrap();
     assert!(session.confirmed().elapsed() >= delay);

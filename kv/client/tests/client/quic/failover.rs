@@ -3,22 +3,22 @@
 use std::time::Duration;
 
 use kv_api::{Command, Reply};
-use kv_client::wire::{Answer, Leader, Request, ServerMessage, WatchEvent};
+use kv_client::wire::{Leader, Request, Response, ServerMessage, WatchEvent};
 use kv_client::{Client, WatchPosition};
 use tokio::time::timeout;
 
-use super::node::{CLUSTER, ClientLink, Node, TestCa, within};
+use super::node::{CLUSTER, ClientLink, FakeQuicNode, TestCa, within};
 
 /// Less than the idle timeout, and less than the client waits for the response of a running node.
 const SOON: Duration = Duration::from_millis(1400);
 
-const WRITTEN: Answer = Answer::Reply(Reply::Written { version: 1, revision: 1 });
+const WRITTEN: Response = Response::Reply(Reply::Written { version: 1, revision: 1 });
 
 /// A client that is connected to the leader, and knows the followers from it.
 struct Cluster {
     _ca: TestCa,
-    leader: Node,
-    followers: [Node; 2],
+    leader: FakeQuicNode,
+    followers: [FakeQuicNode; 2],
     client: Client,
     link: ClientLink,
 }
@@ -55,7 +55,7 @@ async fn a_write_that_a_silent_node_has_received_is_repeated_at_another_node() {
     let mut link = cluster.accept_soon().await;
     let again = link.next_after_session().await;
     assert_eq!(again, first);
-    link.answer(again.id, WRITTEN).await;
+    link.respond(again.id, WRITTEN).await;
     assert!(within(put).await.unwrap());
     // The attempt to return to the silent leader does not delay the move to its successor.
     link.send(&ServerMessage::Leader(cluster.followers[0].as_leader())).await;
@@ -104,6 +104,6 @@ async fn a_slow_node_keeps_its_write() {
         tokio::select! { _ = second.accept() => {}, _ = third.accept() => {} }
     };
     assert!(timeout(Duration::from_millis(500), dialed).await.is_err(), "the client has left the leader");
-    cluster.link.answer(request.id, WRITTEN).await;
+    cluster.link.respond(request.id, WRITTEN).await;
     assert!(within(put).await.unwrap());
 }

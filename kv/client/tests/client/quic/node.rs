@@ -9,7 +9,7 @@ use bytes::Bytes;
 use consensus_api::{ClusterId, EngineName, NodeId};
 use kv_api::{Command, Reply, SessionId};
 use kv_client::wire::{
-    ALPN, Answer, ClientAnswer, ClientHello, ClientRequest, FrameReader, Leader, Request, Requests, ServerHello,
+    ALPN, ClientHello, ClientRequest, ClientResponse, FrameReader, Leader, Request, Requests, Response, ServerHello,
     ServerMessage, WatchEvent, WatchRequest, Welcome, append_frame, hello,
 };
 use kv_client::{Client, ClientBuilder, TlsFiles};
@@ -62,17 +62,17 @@ impl TestCa {
     }
 
     /// A builder with these endpoints and certificates.
-    pub fn builder(&self, nodes: &[&Node]) -> ClientBuilder {
+    pub fn builder(&self, nodes: &[&FakeQuicNode]) -> ClientBuilder {
         let endpoints = nodes.iter().map(|node| node.address.to_string());
         Client::builder().endpoints(endpoints).tls(TlsFiles::in_dir(self.path())).request_timeout(TIMEOUT)
     }
 
-    pub fn node(&self, id: u64) -> Node {
+    pub fn node(&self, id: u64) -> FakeQuicNode {
         self.node_named(id, &format!("node-{id}.orders.quorate"))
     }
 
     /// A node with a certificate for `name`.
-    pub fn node_named(&self, id: u64, name: &str) -> Node {
+    pub fn node_named(&self, id: u64, name: &str) -> FakeQuicNode {
         let (certificate, key) = self.sign(name);
         #[allow(deprecated, reason = "the alternative to ring adds minutes to the first build")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -92,19 +92,21 @@ impl TestCa {
         let config = ServerConfig::with_crypto(Arc::new(QuicServerConfig::try_from(config).unwrap()));
         let endpoint = Endpoint::server(config, "127.0.0.1:0".parse().unwrap()).unwrap();
         let address = endpoint.local_addr().unwrap();
-        Node { id, endpoint, address, leader: Leader::default(), members: Vec::new(), cluster: CLUSTER }
+        FakeQuicNode { id, endpoint, address, leader: Leader::default(), members: Vec::new(), cluster: CLUSTER }
     }
 }
 
 /// A client connected to one node, which leads.
-pub async fn connected(build: impl FnOnce(ClientBuilder) -> ClientBuilder) -> (TestCa, Node, Client, ClientLink) {
+pub async fn connected(
+    build: impl FnOnce(ClientBuilder) -> ClientBuilder,
+) -> (TestCa, FakeQuicNode, Client, ClientLink) {
     let ca = TestCa::new();
     let node = ca.node(1).leading();
     let (client, link) = tokio::join!(build(ca.builder(&[&node])).connect(), node.accept());
     (ca, node, client.unwrap(), link)
 }
 
-pub struct Node {
+pub struct FakeQuicNode {
     id: u64,
     endpoint: Endpoint,
     pub address: SocketAddr,
@@ -114,9 +116,9 @@ pub struct Node {
     pub cluster: ClusterId,
 }
 
-impl Node {
+impl FakeQuicNode {
     /// Reports itself as the leader.
-    pub fn leading(mut self) -> Node {
+    pub fn leading(mut self) -> FakeQuicNode {
         self.leader = self.as_leader();
         self
     }
@@ -211,18 +213,19 @@ impl ClientLink {
                 Request::Write(kv_api::Request { command: Command::OpenSession { ttl_ms, .. }, .. }) => {
                     self.sessions += 1;
                     let session = SessionId(self.sessions);
-                    self.answer(request.id, Answer::Reply(Reply::SessionOpened { session, ttl_ms })).await;
+                    self.respond(request.id, Response::Reply(Reply::SessionOpened { session, ttl_ms })).await;
                 }
                 Request::Write(kv_api::Request { command: Command::KeepAlive { .. }, .. }) => {
-                    self.answer(request.id, Answer::Reply(Reply::KeptAlive { ttl_ms: 60_000, next_number: 1 })).await;
+                    self.respond(request.id, Response::Reply(Reply::KeptAlive { ttl_ms: 60_000, next_number: 1 }))
+                        .await;
                 }
                 _ => return request,
             }
         }
     }
 
-    pub async fn answer(&mut self, id: u64, answer: Answer) {
-        self.send(&ServerMessage::Answers(vec![ClientAnswer { id, answer }])).await;
+    pub async fn respond(&mut self, id: u64, response: Response) {
+        self.send(&ServerMessage::Responses(vec![ClientResponse { id, response }])).await;
     }
 
     pub async fn send(&mut self, message: &ServerMessage) {

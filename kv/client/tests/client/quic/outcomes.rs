@@ -5,7 +5,7 @@ use std::time::Duration;
 use consensus_api::ClusterId;
 use kv_api::{Reply, SessionTag};
 use kv_client::protocol::ErrorCode;
-use kv_client::wire::{Answer, ClientHello, Failure, Request, SESSION_NUMBERS_MAX, ServerMessage, hello};
+use kv_client::wire::{ClientHello, Failure, Request, Response, SESSION_NUMBERS_MAX, ServerMessage, hello};
 use kv_client::{ClientError, Expect, Written};
 
 use super::node::{TestCa, connected, read_hello, within};
@@ -17,12 +17,12 @@ fn tag(request: &Request) -> SessionTag {
     }
 }
 
-fn written(version: u64) -> Answer {
-    Answer::Reply(Reply::Written { version, revision: version })
+fn written(version: u64) -> Response {
+    Response::Reply(Reply::Written { version, revision: version })
 }
 
-fn failed(code: ErrorCode) -> Answer {
-    Answer::Failed(Failure { code, message: format!("{code:?}") })
+fn failed(code: ErrorCode) -> Response {
+    Response::Failed(Failure { code, message: format!("{code:?}") })
 }
 
 #[tokio::test]
@@ -35,12 +35,12 @@ async fn a_write_with_a_lost_reply_is_repeated_under_the_same_number() {
     let again = link.next_after_session().await;
     assert_eq!(tag(&again.request), first);
     // The node repeats its first reply.
-    link.answer(again.id, written(1)).await;
+    link.respond(again.id, written(1)).await;
     assert_eq!(within(append).await.unwrap(), Ok(Written { version: 1, revision: 1 }));
 }
 
 #[tokio::test]
-async fn an_unanswered_write_is_unknown_and_a_rejected_one_is_not_applied() {
+async fn an_outstanding_write_is_unknown_and_a_rejected_one_is_not_applied() {
     let (_ca, _node, client, mut link) = connected(|builder| builder.request_timeout(Duration::from_millis(400))).await;
     let put = client.put("k", "v");
     let silence = async {
@@ -52,7 +52,7 @@ async fn an_unanswered_write_is_unknown_and_a_rejected_one_is_not_applied() {
     let rejections = async {
         loop {
             let request = link.next_after_session().await;
-            link.answer(request.id, failed(ErrorCode::TooBusy)).await;
+            link.respond(request.id, failed(ErrorCode::TooBusy)).await;
         }
     };
     let outcome = tokio::select! {
@@ -65,14 +65,14 @@ async fn an_unanswered_write_is_unknown_and_a_rejected_one_is_not_applied() {
 #[tokio::test]
 async fn a_mismatch_is_an_error_and_a_reply_of_the_wrong_kind_is_unknown() {
     let (_ca, _node, client, mut link) = connected(|builder| builder).await;
-    let answer = async |link: &mut super::node::ClientLink, answer| {
+    let response = async |link: &mut super::node::ClientLink, response| {
         let request = link.next_after_session().await;
-        link.answer(request.id, answer).await;
+        link.respond(request.id, response).await;
     };
-    let mismatch = Answer::Reply(Reply::Mismatch { version: 3, mod_revision: 9 });
-    let (outcome, ()) = tokio::join!(client.put_if_version("k", "v", 2), answer(&mut link, mismatch));
+    let mismatch = Response::Reply(Reply::Mismatch { version: 3, mod_revision: 9 });
+    let (outcome, ()) = tokio::join!(client.put_if_version("k", "v", 2), respond(&mut link, mismatch));
     assert_eq!(outcome, Err(ClientError::VersionMismatch { version: 3, mod_revision: 9 }));
-    let (outcome, ()) = tokio::join!(client.put("k", "v"), answer(&mut link, Answer::Got(None)));
+    let (outcome, ()) = tokio::join!(client.put("k", "v"), respond(&mut link, Response::Got(None)));
     assert!(matches!(outcome, Err(ClientError::Unknown { .. })), "{outcome:?}");
 }
 
@@ -87,34 +87,34 @@ async fn a_cancelled_request_frees_its_place_in_the_window() {
     first.abort();
     assert!(first.await.unwrap_err().is_cancelled());
     // The only place is free once the answer has arrived.
-    link.answer(sent.id, written(1)).await;
-    let answer = async {
+    link.respond(sent.id, written(1)).await;
+    let response = async {
         let second = link.next_after_session().await;
         assert_eq!((tag(&second.request).number, tag(&second.request).acked_below), (2, 2));
-        link.answer(second.id, written(2)).await;
+        link.respond(second.id, written(2)).await;
     };
-    let (outcome, ()) = within(async { tokio::join!(client.put("k", "2"), answer) }).await;
+    let (outcome, ()) = within(async { tokio::join!(client.put("k", "2"), response) }).await;
     assert_eq!(outcome.unwrap().version, 2);
 }
 
 #[tokio::test]
-async fn answers_may_arrive_in_any_order() {
+async fn responses_may_arrive_in_any_order() {
     let (_ca, _node, client, mut link) = connected(|builder| builder).await;
     let puts = (1..=10_u64).map(|number| {
         let client = client.clone();
         async move { client.put("k", number.to_string()).await.unwrap().version }
     });
-    let answer = async {
+    let response = async {
         let mut asked = Vec::new();
         for _ in 0..10 {
             asked.push(link.next_after_session().await);
         }
         for request in asked.into_iter().rev() {
             let number = tag(&request.request).number;
-            link.answer(request.id, written(number)).await;
+            link.respond(request.id, written(number)).await;
         }
     };
-    let (versions, ()) = within(async { tokio::join!(futures_util::future::join_all(puts), answer) }).await;
+    let (versions, ()) = within(async { tokio::join!(futures_util::future::join_all(puts), response) }).await;
     assert_eq!(versions, (1..=10).collect::<Vec<_>>(), "numbers are in the order of the requests");
 }
 
@@ -126,13 +126,13 @@ async fn the_client_connects_to_the_leader() {
     let (client, _link) = tokio::join!(ca.builder(&[&follower]).connect(), follower.accept());
     let client = client.unwrap();
     let mut link = leader.accept().await;
-    let answer = async {
+    let response = async {
         let request = link.next_after_session().await;
-        link.answer(request.id, written(1)).await;
+        link.respond(request.id, written(1)).await;
         link
     };
     // The follower may have received the first request. It does not answer, so the request is sent again.
-    let (outcome, mut link) = within(async { tokio::join!(client.put("k", "v"), answer) }).await;
+    let (outcome, mut link) = within(async { tokio::join!(client.put("k", "v"), response) }).await;
     assert!(outcome.is_ok());
     // The leader changes.
     let third = ca.node(3).leading();
@@ -156,19 +156,19 @@ async fn a_session_that_expired_with_ephemeral_keys_is_reported_and_replaced() {
     let (_ca, _node, client, mut link) = connected(|builder| builder).await;
     let expire = async {
         let request = link.next_after_session().await;
-        link.answer(request.id, Answer::Reply(Reply::SessionExpired)).await;
+        link.respond(request.id, Response::Reply(Reply::SessionExpired)).await;
         tag(&request.request).session
     };
     let lock = client.put_ephemeral("lock", "mine", Expect::Any);
     let (outcome, first) = within(async { tokio::join!(lock, expire) }).await;
     assert_eq!(outcome, Err(ClientError::SessionExpired));
     within(client.session_ended(first)).await;
-    let answer = async {
+    let response = async {
         let request = link.next_after_session().await;
-        link.answer(request.id, written(1)).await;
+        link.respond(request.id, written(1)).await;
         tag(&request.request).session
     };
-    let (outcome, second) = within(async { tokio::join!(client.put("k", "v"), answer) }).await;
+    let (outcome, second) = within(async { tokio::join!(client.put("k", "v"), response) }).await;
     assert!(outcome.is_ok());
     assert_ne!(first, second);
     assert_eq!(client.session_id(), Some(second));
@@ -182,7 +182,7 @@ async fn garbage_closes_the_connection_but_the_request_is_retried() {
     link.send_bytes(vec![0xa5; 4096]).await;
     let mut link = node.accept().await;
     let again = link.next_after_session().await;
-    link.answer(again.id, written(1)).await;
+    link.respond(again.id, written(1)).await;
     assert!(within(put).await.unwrap().is_ok());
 }
 
@@ -220,11 +220,11 @@ async fn a_node_of_another_cluster_is_not_used() {
     within(send.write_all(&hello::encode(&other.welcome()).unwrap())).await.unwrap();
     within(connection.closed()).await;
     // The first connection still works.
-    let answer = async {
+    let response = async {
         let request = link.next_after_session().await;
-        link.answer(request.id, written(1)).await;
+        link.respond(request.id, written(1)).await;
     };
-    let (outcome, ()) = within(async { tokio::join!(client.put("k", "v"), answer) }).await;
+    let (outcome, ()) = within(async { tokio::join!(client.put("k", "v"), response) }).await;
     assert!(outcome.is_ok());
 }
 
@@ -278,7 +278,7 @@ async fn invalid_settings_and_missing_certificates_are_reported() {
 }
 
 #[tokio::test]
-async fn an_unanswered_write_blocks_only_numbers_beyond_the_sessions_limit() {
+async fn an_outstanding_write_blocks_only_numbers_beyond_the_sessions_limit() {
     const WRITES: u64 = 10_000;
     let (_ca, _node, client, mut link) = connected(|builder| builder.window(WRITES as usize)).await;
     let puts = (0..WRITES).map(|_| {
@@ -287,31 +287,31 @@ async fn an_unanswered_write_blocks_only_numbers_beyond_the_sessions_limit() {
     });
     let serve = async {
         let mut first = None;
-        let (mut answered, mut is_lost) = (0, false);
-        while answered < WRITES {
+        let (mut responded, mut is_lost) = (0, false);
+        while responded < WRITES {
             let request = link.next_after_session().await;
             let SessionTag { number, acked_below, .. } = tag(&request.request);
             assert!(number < acked_below + SESSION_NUMBERS_MAX, "a full session would reject {number}");
             if number == 1 && !is_lost {
                 is_lost = true;
-                link.answer(request.id, failed(ErrorCode::UnknownOutcome)).await;
+                link.respond(request.id, failed(ErrorCode::UnknownOutcome)).await;
             } else if number == 1 {
                 first = Some(request.id);
             } else {
-                link.answer(request.id, written(number)).await;
-                answered += 1;
+                link.respond(request.id, written(number)).await;
+                responded += 1;
             }
             // The others are answered until the session has no more numbers.
-            if answered == SESSION_NUMBERS_MAX - 1 && first.is_none() {
+            if responded == SESSION_NUMBERS_MAX - 1 && first.is_none() {
                 let request = link.next_after_session().await;
                 assert_eq!(tag(&request.request).number, 1);
                 first = Some(request.id);
             }
-            if answered == SESSION_NUMBERS_MAX - 1
+            if responded == SESSION_NUMBERS_MAX - 1
                 && let Some(id) = first.take()
             {
-                link.answer(id, written(1)).await;
-                answered += 1;
+                link.respond(id, written(1)).await;
+                responded += 1;
             }
         }
     };
@@ -326,12 +326,12 @@ async fn the_client_does_not_cycle_quickly_through_nodes_without_a_quorum() {
     let builder = ca.builder(&[&one, &two]).request_timeout(Duration::from_millis(2500));
     let connections = std::cell::Cell::new(0);
     // Neither node has a quorum.
-    let serve = async |node: &super::node::Node| {
+    let serve = async |node: &super::node::FakeQuicNode| {
         loop {
             let mut link = node.accept().await;
             connections.set(connections.get() + 1);
             while let Some(request) = link.next_or_closed().await {
-                link.answer(request.id, failed(ErrorCode::NoQuorum)).await;
+                link.respond(request.id, failed(ErrorCode::NoQuorum)).await;
             }
         }
     };

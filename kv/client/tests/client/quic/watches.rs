@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use consensus_api::{ClusterId, Data};
 use kv_client::protocol::ErrorCode;
-use kv_client::wire::{Answer, Failure, WatchEvent};
+use kv_client::wire::{Failure, Response, WatchEvent};
 use kv_client::{Change, Client, ClientError, KeyRange, Watch, WatchPosition};
 
 use super::node::{CLUSTER, ClientLink, TestCa, WatchStream, connected, within};
@@ -168,13 +168,14 @@ async fn a_watch_moves_to_another_node_when_its_node_is_cut_off() {
     // The client reads a key, to find out which node can serve it.
     let reject = async {
         while let Some(request) = link.next_or_closed().await {
-            link.answer(request.id, Answer::Failed(Failure { code: ErrorCode::NoLeader, message: "m".into() })).await;
+            link.respond(request.id, Response::Failed(Failure { code: ErrorCode::NoLeader, message: "m".into() }))
+                .await;
         }
     };
     let serve = async {
         let mut link = other.accept().await;
         let request = link.next().await;
-        link.answer(request.id, Answer::Got(None)).await;
+        link.respond(request.id, Response::Got(None)).await;
         let (request, mut stream) = link.watch().await;
         assert_eq!(request.from, Some(before(5)));
         stream.send(&WatchEvent::Started { at: before(5) }).await;
@@ -248,7 +249,7 @@ async fn watches_that_nobody_reads_do_not_delay_a_response() {
     }
     let respond = async {
         let request = link.next().await;
-        link.answer(request.id, Answer::Got(None)).await;
+        link.respond(request.id, Response::Got(None)).await;
     };
     assert_eq!(tokio::join!(client.get("k"), respond).0, Ok(None));
 }

@@ -30,7 +30,7 @@ impl Change {
     }
 }
 
-fn write(node: &Node, rng: &mut StdRng, history: &mut Vec<Change>) {
+fn write(node: &WatchFixture, rng: &mut StdRng, history: &mut Vec<Change>) {
     let first = rng.random_range(0..KEYS.len());
     let (keys, kind, revision) = if rng.random_bool(0.8) {
         let keys = &KEYS[first..=rng.random_range(first..KEYS.len())];
@@ -106,7 +106,7 @@ fn check(seed: u64, requests: &[Create], responses: &[WatchResponse], history: &
 #[tokio::test(start_paused = true)]
 async fn every_watch_gets_exactly_its_events_and_can_resume_after_every_header() {
     for seed in 0..20 {
-        let (node, mut rng, mut history) = (Node::new(), StdRng::seed_from_u64(seed), Vec::new());
+        let (node, mut rng, mut history) = (WatchFixture::new(), StdRng::seed_from_u64(seed), Vec::new());
         let mut clients = [(); 3].map(|()| (node.open(), Vec::new(), Vec::new()));
         for _ in 0..600 {
             let (stream, requests, responses) = &mut clients[rng.random_range(0..3)];

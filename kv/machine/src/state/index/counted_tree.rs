@@ -27,13 +27,13 @@ pub(in crate::state) fn tree_bytes(entries: usize, bytes: usize) -> usize {
 
 #[derive(Debug, Default)]
 pub(in crate::state) struct CountedTree {
-    root: Node,
+    root: TreeNode,
     /// The size of all keys and values.
     bytes: usize,
 }
 
 #[derive(Debug, Default)]
-struct Node {
+struct TreeNode {
     /// The number of entries in the subtree.
     len: usize,
     /// No entry in the subtree has a higher stamp.
@@ -42,7 +42,7 @@ struct Node {
     /// above any key of child `i + 1`.
     list: PackedList,
     /// A leaf has no children.
-    children: Vec<Node>,
+    children: Vec<TreeNode>,
 }
 
 impl CountedTree {
@@ -83,7 +83,7 @@ impl CountedTree {
         self.bytes -= previous.as_ref().map_or(0, |previous| key.len() + previous.len());
         if let Some((separator, right)) = self.root.split_if_full() {
             let left = std::mem::take(&mut self.root);
-            self.root = Node::branch(separator_list(&[separator]), vec![left, right]);
+            self.root = TreeNode::branch(separator_list(&[separator]), vec![left, right]);
         }
         previous
     }
@@ -128,15 +128,15 @@ impl CountedTree {
     }
 }
 
-impl Node {
-    fn leaf(list: PackedList, stamp: u64) -> Node {
-        Node { len: list.len(), stamp, list, children: Vec::new() }
+impl TreeNode {
+    fn leaf(list: PackedList, stamp: u64) -> TreeNode {
+        TreeNode { len: list.len(), stamp, list, children: Vec::new() }
     }
 
-    fn branch(list: PackedList, children: Vec<Node>) -> Node {
+    fn branch(list: PackedList, children: Vec<TreeNode>) -> TreeNode {
         let len = children.iter().map(|child| child.len).sum();
         let stamp = children.iter().map(|child| child.stamp).max().unwrap_or(0);
-        Node { len, stamp, list, children }
+        TreeNode { len, stamp, list, children }
     }
 
     fn is_leaf(&self) -> bool {
@@ -209,20 +209,20 @@ impl Node {
     }
 
     /// Moves the upper half of a full node to a new node. Returns the separator and the new node.
-    fn split_if_full(&mut self) -> Option<(Vec<u8>, Node)> {
+    fn split_if_full(&mut self) -> Option<(Vec<u8>, TreeNode)> {
         if self.width() < WIDTH_MAX {
             return None;
         }
         let half = self.width() / 2;
-        let Node { stamp, list, mut children, .. } = std::mem::take(self);
+        let TreeNode { stamp, list, mut children, .. } = std::mem::take(self);
         let upper = list.copy(half..list.len());
         if children.is_empty() {
-            *self = Node::leaf(list.copy(0..half), stamp);
-            return Some((separator_between(&self.list, &upper), Node::leaf(upper, stamp)));
+            *self = TreeNode::leaf(list.copy(0..half), stamp);
+            return Some((separator_between(&self.list, &upper), TreeNode::leaf(upper, stamp)));
         }
-        let right = Node::branch(upper, children.split_off(half));
+        let right = TreeNode::branch(upper, children.split_off(half));
         children.shrink_to_fit();
-        *self = Node::branch(list.copy(0..half - 1), children);
+        *self = TreeNode::branch(list.copy(0..half - 1), children);
         Some((list.key(half - 1).to_vec(), right))
     }
 }
@@ -241,7 +241,7 @@ fn separator_list(separators: &[Vec<u8>]) -> PackedList {
 #[derive(Debug, Default)]
 pub(in crate::state) struct TreeBuilder {
     /// The finished leaves, each with the separator before it.
-    leaves: Vec<(Vec<u8>, Node)>,
+    leaves: Vec<(Vec<u8>, TreeNode)>,
     leaf: ListBuilder,
     /// The highest stamp of the unfinished leaf.
     stamp: u64,
@@ -261,7 +261,7 @@ impl TreeBuilder {
     fn finish_leaf(&mut self) {
         let list = self.leaf.finish();
         let separator = self.leaves.last().map_or_else(Vec::new, |(_, left)| separator_between(&left.list, &list));
-        self.leaves.push((separator, Node::leaf(list, self.stamp)));
+        self.leaves.push((separator, TreeNode::leaf(list, self.stamp)));
         self.stamp = 0;
     }
 
@@ -272,19 +272,20 @@ impl TreeBuilder {
         while level.len() > 1 {
             let mut nodes = std::mem::take(&mut level).into_iter();
             while nodes.len() > 0 {
-                let (mut separators, children): (Vec<Vec<u8>>, Vec<Node>) = nodes.by_ref().take(WIDTH_BUILT).unzip();
+                let (mut separators, children): (Vec<Vec<u8>>, Vec<TreeNode>) =
+                    nodes.by_ref().take(WIDTH_BUILT).unzip();
                 let first = separators.remove(0);
-                level.push((first, Node::branch(separator_list(&separators), children)));
+                level.push((first, TreeNode::branch(separator_list(&separators), children)));
             }
         }
-        CountedTree { root: level.pop().map_or_else(Node::default, |(_, root)| root), bytes: self.bytes }
+        CountedTree { root: level.pop().map_or_else(TreeNode::default, |(_, root)| root), bytes: self.bytes }
     }
 }
 
 /// See [`CountedTree::iter_from`].
 pub(in crate::state) struct Iter<'a> {
     /// The nodes that are still to be visited, for each level from the root down.
-    branches: Vec<slice::Iter<'a, Node>>,
+    branches: Vec<slice::Iter<'a, TreeNode>>,
     leaf: &'a PackedList,
     /// The positions in the leaf that are still to be visited.
     positions: Range<usize>,

@@ -13,10 +13,10 @@ use serde_json::json;
 use super::*;
 
 /// A client, with the value of its `Authorization` header.
-struct User<'a>(&'a Node, String);
+struct User<'a>(&'a HttpFixture, String);
 
 impl<'a> User<'a> {
-    async fn ask(&self, line: &str, headers: &[(&str, &str)], body: &str) -> Answer {
+    async fn ask(&self, line: &str, headers: &[(&str, &str)], body: &str) -> Response {
         let (method, path) = line.split_once(' ').unwrap();
         let mut headers = headers.to_vec();
         headers.extend((!self.1.is_empty()).then_some(("authorization", &*self.1)));
@@ -27,11 +27,11 @@ impl<'a> User<'a> {
         self.ask(line, &[], "").await.status.as_u16()
     }
 
-    async fn change(&self, request: Value) -> Answer {
+    async fn change(&self, request: Value) -> Response {
         self.ask("POST /v1/auth", &[], &request.to_string()).await
     }
 
-    async fn change_role(&self, action: &str, user: &str, role: &str, prefix: &str) -> Answer {
+    async fn change_role(&self, action: &str, user: &str, role: &str, prefix: &str) -> Response {
         let prefix = consensus_api::Data::from(prefix.to_owned());
         self.change(json!({"action": action, "user": user, "roles": [role], "prefix": prefix})).await
     }
@@ -47,7 +47,7 @@ impl<'a> User<'a> {
     }
 }
 
-impl Node {
+impl HttpFixture {
     fn anonymous(&self) -> User<'_> {
         User(self, String::new())
     }
@@ -74,7 +74,7 @@ impl Node {
 
 #[tokio::test]
 async fn a_revocation_that_the_read_barrier_applies_denies_the_list_of_sessions() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     node.commit_elsewhere(AuthChange::SetEnabled(true));
     // The node has just received its first users, so the client must retry.
     assert_eq!(node.anonymous().status("GET /v1/sessions").await, 503);
@@ -86,7 +86,7 @@ async fn every_route_is_denied_unless_it_is_listed() {
     const PUBLIC: [&str; 6] = ["/", "/v1/overview", "/v1/openapi.json", "/metrics", "/health/live", "/health/ready"];
     const OF_USERS: [&str; 5] =
         ["GET /v1/status", "GET /v1/members", "GET /v1/engine", "GET /v1/auth", "POST /v1/sessions"];
-    let node = Node::new();
+    let node = HttpFixture::new();
     let without_roles = node.enable_auth().await.add("ada", &[]).await;
     for operation in routes::operations() {
         let line = format!("{} {}", format!("{:?}", operation.method).to_uppercase(), document::filled(operation.path));
@@ -107,7 +107,7 @@ async fn every_route_is_denied_unless_it_is_listed() {
 
 #[tokio::test]
 async fn a_certificate_is_a_user_and_https_needs_one_until_authentication_is_enabled() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     let statuses = async |path| {
         let mut found = Vec::new();
         for name in [None, Some("client-eve"), Some("client-ada"), Some("client-admin"), Some("node-2")] {
@@ -123,7 +123,7 @@ async fn a_certificate_is_a_user_and_https_needs_one_until_authentication_is_ena
 
 #[tokio::test]
 async fn a_token_overrides_the_certificate_and_is_checked_once_a_user_exists() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     let with_admin_certificate = async |header: &str| {
         let certificate = Some("client-admin.test.quorate".parse().unwrap());
         let caller = Caller { address: [10, 0, 0, 1].into(), certificate, is_encrypted: true };
@@ -139,7 +139,7 @@ async fn a_token_overrides_the_certificate_and_is_checked_once_a_user_exists() {
 
 #[tokio::test]
 async fn the_public_routes_show_no_key_and_no_value() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     node.put("/v1/kv/zebra", "zebra").await.ok();
     node.enable_auth().await;
     node.service.add_to_history();
@@ -152,7 +152,7 @@ async fn the_public_routes_show_no_key_and_no_value() {
 
 #[tokio::test]
 async fn a_token_with_another_label_leaves_the_first_token_valid() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     let root = node.enable_auth().await;
     let first = root.add("ada", &[]).await;
     let created = root.change(json!({"action": "create_token", "user": "ada", "label": "b"})).await.ok().json();
@@ -164,7 +164,7 @@ async fn a_token_with_another_label_leaves_the_first_token_valid() {
 
 #[tokio::test]
 async fn a_password_is_stored_as_a_salted_hash_of_600_000_iterations() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     for user in ["ada", "eve"] {
         node.anonymous().change(json!({"action": "add_user", "user": user, "password": "p".repeat(256)})).await.ok();
     }
@@ -176,7 +176,7 @@ async fn a_password_is_stored_as_a_salted_hash_of_600_000_iterations() {
 #[tokio::test]
 async fn a_token_has_256_bits_and_is_stored_as_its_sha_256() {
     const SHA_256_OF_ADA_DOT_KNOWN: &str = "47e35c46e962654484d37c0bfcec3ca9cb7d080b0c05d2dcaf2933e36f5dad96";
-    let node = Node::new();
+    let node = HttpFixture::new();
     let created = node.enable_auth().await.add("ada", &[]).await;
     let secret = created.1.strip_prefix("Bearer ada.").unwrap();
     assert!(secret.len() == 64 && secret.bytes().all(|byte| byte.is_ascii_hexdigit()), "{secret}");
@@ -190,7 +190,7 @@ async fn a_token_has_256_bits_and_is_stored_as_its_sha_256() {
 
 #[tokio::test]
 async fn users_tokens_prefixes_and_passwords_have_limits() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     let root = node.enable_auth().await;
     for number in 2..1024 {
         node.log.change_users(&AuthChange::PutUser { name: format!("user-{number}"), user: Default::default() });
@@ -213,14 +213,14 @@ async fn users_tokens_prefixes_and_passwords_have_limits() {
 
 #[tokio::test]
 async fn a_prefix_need_not_end_at_a_slash() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     let ada = node.enable_auth().await.add("ada", &[("write", "shop")]).await;
     assert_eq!([ada.status("PUT /v1/kv/shopping").await, ada.status("PUT /v1/kv/Shop").await], [200, 403]);
 }
 
 #[tokio::test]
 async fn a_session_without_a_user_looks_expired_once_authentication_is_enabled() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     let id = node.post("/v1/sessions", Body::empty()).await.json()["session"].as_str().unwrap().to_owned();
     let ada = node.enable_auth().await.add("ada", &[("write", "")]).await;
     let tag = [("quorate-session", &*id), ("quorate-request", "1")];
@@ -230,7 +230,7 @@ async fn a_session_without_a_user_looks_expired_once_authentication_is_enabled()
 
 #[tokio::test]
 async fn each_key_of_a_request_needs_its_role() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     let ada = node.enable_auth().await.add("ada", &[("read", "r/"), ("write", "w/"), ("admin", "a/")]).await;
     for (line, expected) in [
         ("PUT /v1/kv/w/k", 200),
@@ -267,7 +267,7 @@ async fn each_key_of_a_request_needs_its_role() {
 
 #[tokio::test]
 async fn a_changed_password_or_token_fails_although_it_was_remembered() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     let root = node.enable_auth().await;
     let with_token = root.add("ada", &[]).await;
     let log_in =
@@ -285,7 +285,7 @@ async fn a_changed_password_or_token_fails_although_it_was_remembered() {
 
 #[tokio::test]
 async fn a_session_serves_only_its_user_and_admins() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     let root = node.enable_auth().await;
     let (ada, eve) = (root.add("ada", &[("write", "")]).await, root.add("eve", &[("write", "")]).await);
     let id = ada.ask("POST /v1/sessions", &[], "").await.json()["session"].as_str().unwrap().to_owned();
@@ -306,7 +306,7 @@ async fn a_session_serves_only_its_user_and_admins() {
 
 #[tokio::test]
 async fn a_watch_gets_no_change_after_a_revocation() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     let root = node.enable_auth().await;
     let ada = root.add("ada", &[("read", "k")]).await;
     let request = Request::get("/v1/watch?prefix=k").header("authorization", &ada.1).body(Body::empty()).unwrap();
@@ -322,13 +322,13 @@ async fn a_watch_gets_no_change_after_a_revocation() {
 }
 
 #[tokio::test]
-async fn a_lagging_node_decides_by_the_present_users() {
+async fn a_lagging_node_decides_by_the_current_users() {
     for line in ["PUT /v1/kv/k", "GET /v1/kv/k", "GET /v1/kv", "GET /v1/users", "DELETE /v1/members/1"] {
-        let node = Node::new();
+        let node = HttpFixture::new();
         node.commit_elsewhere(AuthChange::SetEnabled(true));
         assert_eq!((node.anonymous().status(line).await, node.log.kv.revision()), (401, 0), "{line}");
     }
-    let node = Node::new();
+    let node = HttpFixture::new();
     let root = node.enable_auth().await;
     let ada = root.add("ada", &[("write", "")]).await;
     let (name, user) = (|| "ada".to_owned(), kv_machine::User::clone(&node.log.kv.auth().users["ada"]));
@@ -342,11 +342,11 @@ async fn a_lagging_node_decides_by_the_present_users() {
 
 #[tokio::test]
 async fn a_joining_or_restarted_node_is_not_open_before_it_has_caught_up() {
-    let joining = Node::new();
+    let joining = HttpFixture::new();
     joining.log.has_users.store(true, Ordering::Relaxed);
     let log = FakeLog::alone();
     log.change_users(&AuthChange::SetEnabled(false));
-    let restarted = Node::over(log, |_| {});
+    let restarted = HttpFixture::over(log, |_| {});
     for node in [joining, restarted] {
         node.commit_elsewhere(AuthChange::SetEnabled(true));
         for (leader, expected) in [(None, 503), (Some(NodeId(1)), 401)] {
@@ -361,7 +361,7 @@ async fn a_joining_or_restarted_node_is_not_open_before_it_has_caught_up() {
 #[tokio::test]
 async fn only_users_close_a_node_that_has_not_caught_up() {
     for (has_users, expected) in [(false, 200), (true, 503)] {
-        let node = Node::new();
+        let node = HttpFixture::new();
         node.log.has_users.store(has_users, Ordering::Relaxed);
         node.change_status(|status| status.engine.leader = None);
         assert_eq!(node.anonymous().status("GET /v1/kv?consistency=stale").await, expected);
@@ -370,7 +370,7 @@ async fn only_users_close_a_node_that_has_not_caught_up() {
 
 #[tokio::test]
 async fn no_change_locks_out_the_admins() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     node.anonymous().change(json!({"action": "enable"})).await.is_error(409, ErrorCode::AuthConflict);
     let root = node.enable_auth().await;
     root.change(json!({"action": "add_user", "user": "without-token"})).await.ok();
@@ -388,7 +388,7 @@ async fn no_change_locks_out_the_admins() {
 
 #[tokio::test]
 async fn invalid_changes_are_rejected() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     let root = node.enable_auth().await;
     for number in 1..32 {
         root.change_role("grant", "root", "read", &number.to_string()).await.ok();
@@ -411,7 +411,7 @@ async fn invalid_changes_are_rejected() {
 async fn the_first_user_is_added_while_a_member_is_down() {
     let member =
         |id: u64| (NodeId(id), Member { address: format!("h:{id}"), store: StoreId(u128::from(id) + 6), priority: 0 });
-    let node = Node::among(KvLimits::default(), Membership::of_voters([1, 2].map(member)));
+    let node = HttpFixture::among(KvLimits::default(), Membership::of_voters([1, 2].map(member)));
     let add = async || node.anonymous().change(json!({"action": "add_user", "user": "ada"})).await;
     node.anonymous().change(json!({"action": "disable"})).await.ok();
     assert_eq!(node.log.machine.lock().applied().unwrap().position.index, LogIndex::ZERO);
@@ -420,7 +420,7 @@ async fn the_first_user_is_added_while_a_member_is_down() {
 
 #[tokio::test]
 async fn a_value_that_looks_like_a_change_is_only_a_value() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     let entry = node.log.kv.auth().encode_change(&AuthChange::SetEnabled(true)).unwrap();
     assert!(kv_api::Batch::decode(&entry).is_err(), "no requests encode to this entry");
     node.put("/v1/kv/auth", entry).await.ok();
@@ -429,7 +429,7 @@ async fn a_value_that_looks_like_a_change_is_only_a_value() {
 
 #[tokio::test]
 async fn the_unread_responses_of_one_user_leave_memory_for_other_users() {
-    let node = Node::over(FakeLog::alone(), |parts| {
+    let node = HttpFixture::over(FakeLog::alone(), |parts| {
         parts.settings.memory = kv_core::memory::MemoryBudget::from_mb(256, 1024);
     });
     let root = node.enable_auth().await;

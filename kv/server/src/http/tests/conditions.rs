@@ -3,8 +3,8 @@
 use super::*;
 
 /// Returns a node on which `k` was written at revisions 1 to 3.
-async fn node() -> Node {
-    let node = Node::new();
+async fn node() -> HttpFixture {
+    let node = HttpFixture::new();
     for value in ["one", "two", "three"] {
         node.put("/v1/kv/k", value).await.ok();
     }
@@ -17,8 +17,8 @@ async fn invalid_conditions_are_rejected() {
     for name in ["if-match", "if-none-match"] {
         for value in ["7", "", "*, \"7\"", "\"7", "W/7", "w/\"7\"", "\"7\" \"8\"", "\"7\";", "\"a b\""] {
             for method in [Method::PUT, Method::DELETE, Method::GET] {
-                let answer = node.ask_if(method.clone(), "/v1/kv/k", (name, value), "x").await;
-                assert_eq!(answer.status, StatusCode::BAD_REQUEST, "{method} {name}: {value}");
+                let response = node.ask_if(method.clone(), "/v1/kv/k", (name, value), "x").await;
+                assert_eq!(response.status, StatusCode::BAD_REQUEST, "{method} {name}: {value}");
             }
         }
         let twice = [(name, "*"), (name, "\"3\"")];
@@ -56,8 +56,8 @@ async fn weak_and_unissued_tags_match_no_write() {
     let node = node().await;
     for tag in ["W/\"3\"", "\"three\"", "\"03\"", "\"+3\"", "\"\"", "\"0\"", "\"18446744073709551616\""] {
         for path in ["/v1/kv/k", "/v1/kv/absent"] {
-            let answer = node.ask_if(Method::PUT, path, ("if-match", tag), "x").await;
-            assert_eq!(answer.status, StatusCode::PRECONDITION_FAILED, "{path} {tag}");
+            let response = node.ask_if(Method::PUT, path, ("if-match", tag), "x").await;
+            assert_eq!(response.status, StatusCode::PRECONDITION_FAILED, "{path} {tag}");
         }
     }
     node.get("/v1/kv/absent").await.is_error(404, ErrorCode::NotFound);
@@ -67,8 +67,8 @@ async fn weak_and_unissued_tags_match_no_write() {
 async fn if_none_match_prevents_a_write_to_the_tags_it_lists() {
     let node = node().await;
     for (tags, status) in [("*", 412), ("\"3\"", 412), ("W/\"3\"", 412), ("\"1\", \"3\"", 412), ("\"1\", \"2\"", 200)] {
-        let answer = node.ask_if(Method::PUT, "/v1/kv/k", ("if-none-match", tags), "x").await;
-        assert_eq!(answer.status.as_u16(), status, "{tags}");
+        let response = node.ask_if(Method::PUT, "/v1/kv/k", ("if-none-match", tags), "x").await;
+        assert_eq!(response.status.as_u16(), status, "{tags}");
     }
     for (key, tags) in [("new", "\"3\""), ("newer", "*")] {
         node.ask_if(Method::PUT, &format!("/v1/kv/{key}"), ("if-none-match", tags), "a new key has no tag").await.ok();
@@ -81,14 +81,14 @@ async fn all_conditions_of_a_write_must_hold() {
     let tag = ("if-match", "\"3\"");
     node.ask_if(Method::PUT, "/v1/kv/k?expect_version=2", tag, "x").await.is_error(412, ErrorCode::VersionMismatch);
     let other = ("if-none-match", "\"2\"");
-    let answer = node.ask_with(Method::PUT, "/v1/kv/k?expect_version=3", &[tag, other], "x").await.ok();
-    assert_eq!((answer.json()["version"].clone(), answer.header("etag")), (4.into(), "\"4\""));
+    let response = node.ask_with(Method::PUT, "/v1/kv/k?expect_version=3", &[tag, other], "x").await.ok();
+    assert_eq!((response.json()["version"].clone(), response.header("etag")), (4.into(), "\"4\""));
     // The error describes the key, also with several conditions.
     let error = node.ask_with(Method::PUT, "/v1/kv/k?expect_version=3", &[tag], "x").await;
     let error = error.is_error(412, ErrorCode::VersionMismatch);
     assert!(error.message.contains("version 4") && error.message.contains("revision 4"), "{error:?}");
-    let answer = node.ask_with(Method::DELETE, "/v1/kv/k?expect_version=4", &[other], "").await.ok();
-    assert_eq!(answer.json(), serde_json::json!({"deleted": true, "revision": 5}));
+    let response = node.ask_with(Method::DELETE, "/v1/kv/k?expect_version=4", &[other], "").await.ok();
+    assert_eq!(response.json(), serde_json::json!({"deleted": true, "revision": 5}));
 }
 
 #[tokio::test]
@@ -108,12 +108,12 @@ async fn a_read_may_have_conditions() {
         ("if-match", "W/\"3\"", 412),
     ] {
         for method in [Method::GET, Method::HEAD] {
-            let answer = node.ask_if(method.clone(), "/v1/kv/k", (name, tags), "").await;
-            assert_eq!(answer.status.as_u16(), status, "{method} {name}: {tags}");
+            let response = node.ask_if(method.clone(), "/v1/kv/k", (name, tags), "").await;
+            assert_eq!(response.status.as_u16(), status, "{method} {name}: {tags}");
             let is_whole = method == Method::GET && status == 200;
-            assert_eq!(answer.body.starts_with(b"three"), is_whole, "{method} {name}: {tags}");
+            assert_eq!(response.body.starts_with(b"three"), is_whole, "{method} {name}: {tags}");
             if status != 412 {
-                assert_eq!(answer.header("etag"), "\"3\"");
+                assert_eq!(response.header("etag"), "\"3\"");
             }
         }
         // A missing key is a 404 in any case.

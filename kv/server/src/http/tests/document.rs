@@ -125,10 +125,10 @@ pub(super) fn filled(path: &str) -> String {
 
 #[tokio::test]
 async fn the_document_is_served() {
-    let answer = Node::new().get("/v1/openapi.json").await.ok();
-    assert_eq!(answer.header("content-type"), "application/json");
-    assert_eq!(answer.body, openapi::DOCUMENT);
-    assert!(answer.json()["openapi"].as_str().unwrap().starts_with("3.1."));
+    let response = HttpFixture::new().get("/v1/openapi.json").await.ok();
+    assert_eq!(response.header("content-type"), "application/json");
+    assert_eq!(response.body, openapi::DOCUMENT);
+    assert!(response.json()["openapi"].as_str().unwrap().starts_with("3.1."));
 }
 
 #[test]
@@ -144,7 +144,7 @@ fn the_document_lists_exactly_the_routes() {
 
 #[tokio::test]
 async fn every_documented_operation_exists() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     for (method, path, _) in Document::new().operations() {
         let response = node
             .router
@@ -162,20 +162,20 @@ async fn every_documented_operation_exists() {
         ("/v1/sessions", "GET HEAD POST"),
         ("/v1/members", "GET HEAD POST"),
     ] {
-        let answer = node.ask(Method::PATCH, path, "").await;
-        answer.is_error(405, ErrorCode::BadInput);
-        let named: BTreeSet<&str> = answer.header("allow").split(',').map(str::trim).collect();
+        let outcome = node.ask(Method::PATCH, path, "").await;
+        outcome.is_error(405, ErrorCode::BadInput);
+        let named: BTreeSet<&str> = outcome.header("allow").split(',').map(str::trim).collect();
         assert_eq!(named.into_iter().collect::<Vec<_>>().join(" "), allowed, "{path}");
     }
 }
 
 #[tokio::test]
 async fn no_operation_is_open_to_foreign_web_pages() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     for (method, path, _) in Document::new().operations() {
         for header in [("origin", "http://evil.example"), ("host", "evil.example"), ("sec-fetch-site", "cross-site")] {
-            let answer = node.ask_if(method.clone(), &filled(&path), header, "{}").await;
-            answer.is_error(403, ErrorCode::Forbidden);
+            let response = node.ask_if(method.clone(), &filled(&path), header, "{}").await;
+            response.is_error(403, ErrorCode::Forbidden);
         }
     }
     assert_eq!(node.log.status().applied_index, LogIndex::ZERO);
@@ -185,15 +185,15 @@ async fn no_operation_is_open_to_foreign_web_pages() {
 #[tokio::test]
 async fn the_document_lists_exactly_the_query_parameters() {
     let document = Document::new();
-    let node = Node::new();
+    let node = HttpFixture::new();
     for (method, path, operation) in document.operations() {
         // Health checks ignore parameters.
         if path.starts_with("/health/") {
             assert_eq!(document.parameters(&operation, "query"), BTreeSet::new());
             continue;
         }
-        let answer = node.ask(method.clone(), &format!("{}?no_such=1", filled(&path)), "{}").await;
-        let error = answer.is_error(400, ErrorCode::BadInput);
+        let response = node.ask(method.clone(), &format!("{}?no_such=1", filled(&path)), "{}").await;
+        let error = response.is_error(400, ErrorCode::BadInput);
         let (_, known) = error.message.split_once("this path takes: ").unwrap();
         let known: BTreeSet<String> = known.split(", ").filter(|name| *name != "none").map(str::to_owned).collect();
         assert_eq!(known, document.parameters(&operation, "query"), "{method} {path}");
@@ -204,7 +204,7 @@ async fn the_document_lists_exactly_the_query_parameters() {
 #[tokio::test]
 async fn the_document_lists_exactly_the_request_headers() {
     let document = Document::new();
-    let node = Node::new();
+    let node = HttpFixture::new();
     let bad = [
         ("if-match", "7"),
         ("if-none-match", "7"),
@@ -274,12 +274,12 @@ fn every_example_fits_its_schema() {
 }
 
 #[tokio::test]
-async fn real_answers_fit_their_schemas() {
+async fn real_responses_fit_their_schemas() {
     let document = Document::new();
-    let node = Node::new();
+    let node = HttpFixture::new();
     let id = sessions::open(&node, "").await;
     let session = [("quorate-session", &*id), ("quorate-request", "1")];
-    let check = |name: &str, answer: Answer| document.check(document.schema(name), &answer.json());
+    let check = |name: &str, response: Response| document.check(document.schema(name), &response.json());
     check("SessionReply", node.post(&format!("/v1/sessions/{id}/keep-alive"), "").await.ok());
     check("ImportReply", node.post("/v1/import", r#"{"id":1,"step":{"action":"begin"}}"#).await.ok());
     check("SessionPage", node.get("/v1/sessions").await.ok());

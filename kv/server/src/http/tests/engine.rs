@@ -9,7 +9,7 @@ const TO_PAXOS: &str = r#"{"engine":"paxos"}"#;
 
 #[tokio::test]
 async fn a_switch_shows_in_engine_status_and_metrics() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     let reply = node.post("/v1/engine", TO_PAXOS).await.ok().json();
     let members = json!([{"id": 1, "reachable": true, "caught_up": true}]);
     assert_eq!(reply, json!({"engine": "paxos", "era": 1, "switched": true, "members": members}));
@@ -32,7 +32,7 @@ async fn a_switch_shows_in_engine_status_and_metrics() {
 async fn members_that_are_not_ready_prevent_a_switch_unless_it_is_forced() {
     let member = |id: u64| (NodeId(id), Member { address: format!("h:{id}"), store: StoreId(id.into()), priority: 0 });
     let log = FakeLog::new(Membership::of_voters([1, 2, 3].map(member)));
-    let node = Node::over(log, |parts| parts.settings.request_timeout = Duration::from_millis(50));
+    let node = HttpFixture::over(log, |parts| parts.settings.request_timeout = Duration::from_millis(50));
     node.put("/v1/kv/k", "v").await.ok();
     node.change_status(|status| status.engine.progress = [2, 3].map(|id| (NodeId(id), LogIndex::ZERO)).into());
 
@@ -50,7 +50,7 @@ async fn members_that_are_not_ready_prevent_a_switch_unless_it_is_forced() {
 
 #[tokio::test]
 async fn an_invalid_switch_does_not_reach_the_log() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     for (body, expected) in [
         ("", "send a body such as"),
         ("{}", "missing field `engine`"),
@@ -66,7 +66,7 @@ async fn an_invalid_switch_does_not_reach_the_log() {
 
 #[tokio::test]
 async fn a_failed_switch_says_whether_its_outcome_is_known() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     node.next_fails_at_the_change(Rejection::ChangePending);
     node.post("/v1/engine", TO_PAXOS).await.is_error(409, ErrorCode::ChangePending);
     node.next_fails_at_the_change(RequestError::Unknown { waited_ms: 1 });
@@ -75,7 +75,8 @@ async fn a_failed_switch_says_whether_its_outcome_is_known() {
 
 #[tokio::test]
 async fn an_added_engine_cannot_be_switched() {
-    let node = Node::over(FakeLog::alone(), |parts| parts.settings.identity.first_engine = EngineName::new("fixed"));
+    let node =
+        HttpFixture::over(FakeLog::alone(), |parts| parts.settings.identity.first_engine = EngineName::new("fixed"));
     let error = node.post("/v1/engine", TO_PAXOS).await.is_error(501, ErrorCode::Unsupported);
     assert!(error.message.contains("engine fixed") && error.message.contains("backup"), "{error:?}");
 }
@@ -83,7 +84,7 @@ async fn an_added_engine_cannot_be_switched() {
 #[tokio::test]
 async fn a_fixed_write_quorum_excludes_an_engine_that_supports_only_majorities() {
     let write_quorum = WriteQuorum::from_size(Some(1));
-    let node = Node::over(FakeLog::alone(), |parts| parts.settings.initial.write_quorum = write_quorum);
+    let node = HttpFixture::over(FakeLog::alone(), |parts| parts.settings.initial.write_quorum = write_quorum);
     assert_eq!(node.get("/v1/engine").await.ok().json()["switch_targets"], json!(["paxos"]));
     for body in [r#"{"engine":"quepaxa","force":true}"#, r#"{"engine":"quepaxa","dry_run":true}"#] {
         let error = node.post("/v1/engine", body).await.is_error(501, ErrorCode::Unsupported);

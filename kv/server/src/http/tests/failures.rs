@@ -9,7 +9,7 @@ use super::*;
 
 #[tokio::test]
 async fn without_a_leader_a_write_is_not_applied() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     node.next_fails(Rejection::NoLeader);
     node.put("/v1/kv/k", "v").await.is_error(503, ErrorCode::NoLeader);
     node.get("/v1/kv/k").await.is_error(404, ErrorCode::NotFound);
@@ -20,12 +20,12 @@ async fn an_error_without_a_leader_names_the_cause_that_the_node_sees() {
     let member = |id: u64| (NodeId(id), Member { address: format!("h:{id}"), store: StoreId(id.into()), priority: 0 });
     let members = Membership::of_voters((1..=5).map(member));
     // The fake log is connected only to node 2.
-    let node = Node::among(KvLimits::default(), members.clone());
+    let node = HttpFixture::among(KvLimits::default(), members.clone());
     node.next_fails(Rejection::NoLeader);
     let error = node.put("/v1/kv/k", "v").await.is_error(503, ErrorCode::NoQuorum);
     assert!(error.message.starts_with("2 of 5 voters answer, 3 are needed; start node 3 (h:3)"), "{error:?}");
 
-    let node = Node::among(KvLimits::default(), members);
+    let node = HttpFixture::among(KvLimits::default(), members);
     node.log.is_removed.store(true, Ordering::Relaxed);
     node.change_status(|status| status.engine.leader = None);
     node.next_fails(Rejection::NoLeader);
@@ -35,7 +35,7 @@ async fn an_error_without_a_leader_names_the_cause_that_the_node_sees() {
 
 #[tokio::test]
 async fn an_error_names_the_leader_or_when_to_retry() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     node.next_fails(Rejection::NotLeader { leader: Some(NodeId(3)) });
     assert_eq!(node.put("/v1/kv/k", "v").await.is_error(503, ErrorCode::NoLeader).leader, Some(3));
     node.next_fails(Rejection::Busy);
@@ -45,8 +45,8 @@ async fn an_error_names_the_leader_or_when_to_retry() {
 }
 
 #[tokio::test]
-async fn a_write_without_an_answer_is_a_504() {
-    let node = Node::new();
+async fn a_write_without_a_response_is_a_504() {
+    let node = HttpFixture::new();
     for error in [RequestError::Unknown { waited_ms: 5000 }, RequestError::Stopped { reason: "disk".into() }] {
         for (method, path) in [
             (Method::PUT, "/v1/kv/k"),
@@ -75,13 +75,13 @@ async fn a_write_with_an_invalid_reply_has_an_unknown_outcome() {
     let mismatched = Reply::SessionClosed { existed: true, revision: 1 };
     let other = Replies { replies: vec![mismatched] }.encode().unwrap();
     for (method, path, body) in writes {
-        let node = Node::new();
+        let node = HttpFixture::new();
         for reply in [&garbage, &none, &other] {
             if (reply == &other) && path.starts_with("/v1/sessions/") {
                 continue;
             }
             let before = node.log.status().applied_index;
-            node.next_is_answered(reply.clone());
+            node.next_gets_response(reply.clone());
             node.ask(method.clone(), path, body).await.is_error(504, ErrorCode::UnknownOutcome);
             assert_eq!(node.log.status().applied_index, before.next(), "the write was applied");
         }
@@ -89,21 +89,21 @@ async fn a_write_with_an_invalid_reply_has_an_unknown_outcome() {
 }
 
 #[test]
-fn a_write_whose_answer_cannot_be_encoded_has_an_unknown_outcome() {
+fn a_write_whose_response_cannot_be_encoded_has_an_unknown_outcome() {
     struct Unwritable;
     impl serde::Serialize for Unwritable {
         fn serialize<S: serde::Serializer>(&self, _: S) -> Result<S::Ok, S::Error> {
             Err(serde::ser::Error::custom("no"))
         }
     }
-    let status = |answer: Result<_, ApiError>| answer.unwrap_err().into_response().status();
+    let status = |response: Result<_, ApiError>| response.unwrap_err().into_response().status();
     assert_eq!(status(write_response(&Unwritable)), StatusCode::GATEWAY_TIMEOUT);
     assert_eq!(status(read_response(&Unwritable)), StatusCode::INTERNAL_SERVER_ERROR);
 }
 
 #[tokio::test]
 async fn a_read_has_no_unknown_outcome() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     for path in ["/v1/kv/k", "/v1/kv"] {
         node.next_fails(RequestError::Unknown { waited_ms: 5000 });
         node.get(path).await.is_error(503, ErrorCode::NoQuorum);
@@ -116,7 +116,7 @@ async fn a_read_has_no_unknown_outcome() {
 
 #[tokio::test]
 async fn missing_features_are_unsupported() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     node.post("/v1/leader/campaign", "").await.is_error(501, ErrorCode::Unsupported);
     node.post("/v1/snapshot", "").await.is_error(501, ErrorCode::Unsupported);
     node.next_fails(Rejection::Unsupported { what: "a transfer of leadership".into() });
@@ -125,7 +125,7 @@ async fn missing_features_are_unsupported() {
 
 #[tokio::test]
 async fn oversized_keys_and_values_are_rejected() {
-    let node = Node::with(KvLimits { key_bytes_max: 8, value_bytes_max: 16, txn_operations_max: 2 });
+    let node = HttpFixture::with(KvLimits { key_bytes_max: 8, value_bytes_max: 16, txn_operations_max: 2 });
     node.put("/v1/kv/k", vec![b'v'; 16]).await.ok();
     node.put("/v1/kv/k", vec![b'w'; 17]).await.is_error(413, ErrorCode::TooLarge);
     node.post("/v1/kv/k/append", vec![b'w'; 17]).await.is_error(413, ErrorCode::TooLarge);
@@ -134,14 +134,14 @@ async fn oversized_keys_and_values_are_rejected() {
     node.next_fails(Rejection::TooLarge { bytes: 9, limit: 8 });
     node.put("/v1/kv/k", "v").await.is_error(413, ErrorCode::TooLarge);
     // The size after an append is checked by the state machine.
-    let node = Node::new();
+    let node = HttpFixture::new();
     node.put("/v1/kv/k", vec![b'v'; KvLimits::APPLIED.value_bytes_max]).await.ok();
     node.post("/v1/kv/k/append", "x").await.is_error(413, ErrorCode::TooLarge);
 }
 
 #[tokio::test]
 async fn a_node_with_a_full_disk_stays_ready_and_rejects_only_puts() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     node.put("/v1/kv/k", "v").await.ok();
     node.service.fill_disk();
     node.put("/v1/kv/k", "v").await.is_error(507, ErrorCode::NoSpace);
@@ -159,7 +159,7 @@ async fn a_node_with_a_full_disk_stays_ready_and_rejects_only_puts() {
 
 #[tokio::test]
 async fn a_body_without_a_length_is_limited_too() {
-    let node = Node::with(KvLimits { value_bytes_max: 16, ..KvLimits::default() });
+    let node = HttpFixture::with(KvLimits { value_bytes_max: 16, ..KvLimits::default() });
     let chunks = std::iter::repeat_n(Ok::<_, std::convert::Infallible>(Bytes::from_static(b"12345678")), 3);
     let body = Body::from_stream(futures_util::stream::iter(chunks));
     node.put("/v1/kv/k", body).await.is_error(413, ErrorCode::TooLarge);
@@ -167,7 +167,7 @@ async fn a_body_without_a_length_is_limited_too() {
 
 #[tokio::test]
 async fn invalid_requests_are_rejected_before_they_are_proposed() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     let bad = [
         (Method::PUT, "/v1/kv/"),
         (Method::GET, "/v1/kv/"),
@@ -209,16 +209,16 @@ async fn invalid_requests_are_rejected_before_they_are_proposed() {
         (Method::DELETE, "/v1/members/2?timeout_ms=-1"),
     ];
     for (method, path) in bad {
-        let answer = node.ask(method.clone(), path, "{").await;
-        assert_eq!(answer.status, StatusCode::BAD_REQUEST, "{method} {path}: {answer:?}");
-        answer.is_error(400, ErrorCode::BadInput);
+        let response = node.ask(method.clone(), path, "{").await;
+        assert_eq!(response.status, StatusCode::BAD_REQUEST, "{method} {path}: {response:?}");
+        response.is_error(400, ErrorCode::BadInput);
     }
     assert_eq!(node.log.status().applied_index, LogIndex::ZERO);
 }
 
 #[tokio::test]
 async fn an_invalid_transaction_is_rejected_with_the_reason() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     let put = r#"{"op":"put","key":"aw==","value":"dg=="}"#;
     for (body, hint) in [
         ("", "invalid transaction"),
@@ -234,11 +234,11 @@ async fn an_invalid_transaction_is_rejected_with_the_reason() {
 
 #[tokio::test]
 async fn unknown_paths_and_methods_are_json_errors() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     node.get("/v2/kv/k").await.is_error(404, ErrorCode::NotFound);
-    let answer = node.ask(Method::PATCH, "/v1/kv/k", "").await;
-    answer.is_error(405, ErrorCode::BadInput);
-    assert!(answer.header("allow").contains("PUT"));
+    let response = node.ask(Method::PATCH, "/v1/kv/k", "").await;
+    response.is_error(405, ErrorCode::BadInput);
+    assert!(response.header("allow").contains("PUT"));
 }
 
 /// The table is the doc comment of `errors.rs`.
@@ -255,8 +255,8 @@ async fn the_table_of_errors_has_every_code_with_its_status() {
 }
 
 #[tokio::test]
-async fn every_answer_has_a_request_id() {
-    let node = Node::new();
+async fn every_response_has_a_request_id() {
+    let node = HttpFixture::new();
     let named = node.ask_if(Method::GET, "/v1/kv/absent", ("x-request-id", "mine-7"), "").await;
     named.is_error(404, ErrorCode::NotFound);
     assert_eq!(named.header("x-request-id"), "mine-7");
@@ -269,9 +269,9 @@ async fn every_answer_has_a_request_id() {
         (Method::GET, "/health/live", "with a space"),
         (Method::GET, "/v1/status", &long),
     ] {
-        let answer = node.ask_with(method, path, &[("x-request-id", given)], "").await;
-        assert_ne!(answer.header("x-request-id"), given, "an id that cannot be logged is replaced");
-        assert!(seen.insert(answer.header("x-request-id").to_owned()), "the id is not unique");
+        let response = node.ask_with(method, path, &[("x-request-id", given)], "").await;
+        assert_ne!(response.header("x-request-id"), given, "an id that cannot be logged is replaced");
+        assert!(seen.insert(response.header("x-request-id").to_owned()), "the id is not unique");
     }
 }
 
@@ -281,10 +281,11 @@ async fn a_node_without_a_cluster_says_what_it_waits_for() {
     let router = waiting_router(waiting_for);
     for word in ["waiting for node 2", "waiting for node 3"] {
         saying.send_replace(word.to_owned());
-        let answer = router.clone().oneshot(Request::get("/health/ready").body(Body::empty()).unwrap()).await.unwrap();
-        assert_eq!(answer.status(), StatusCode::SERVICE_UNAVAILABLE);
-        assert!(answer.headers().contains_key("x-request-id"));
-        let body = to_bytes(answer.into_body(), usize::MAX).await.unwrap();
+        let response =
+            router.clone().oneshot(Request::get("/health/ready").body(Body::empty()).unwrap()).await.unwrap();
+        assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
+        assert!(response.headers().contains_key("x-request-id"));
+        let body = to_bytes(response.into_body(), usize::MAX).await.unwrap();
         let error: ErrorReply = serde_json::from_slice(&body).unwrap();
         assert_eq!((error.error, error.message.as_str()), (ErrorCode::NoLeader, word));
     }

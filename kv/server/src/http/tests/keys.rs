@@ -6,7 +6,7 @@ use super::*;
 
 #[tokio::test]
 async fn a_read_returns_the_value_with_version_and_revisions() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     let written = node.put("/v1/kv/k", "first").await.ok();
     assert_eq!(written.json(), json!({"version": 1, "revision": 1}));
     assert_eq!(written.header("etag"), "\"1\"");
@@ -23,13 +23,13 @@ async fn a_read_returns_the_value_with_version_and_revisions() {
 
 #[tokio::test]
 async fn a_missing_key_is_not_found() {
-    let error = Node::new().get("/v1/kv/nothing").await.is_error(404, ErrorCode::NotFound);
+    let error = HttpFixture::new().get("/v1/kv/nothing").await.is_error(404, ErrorCode::NotFound);
     assert_eq!(error.leader, None);
 }
 
 #[tokio::test]
 async fn a_value_may_be_any_bytes_or_empty() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     for value in [(0..=255).collect(), Vec::new()] {
         node.put("/v1/kv/k", value.clone()).await.ok();
         assert_eq!(node.get("/v1/kv/k").await.ok().body, value);
@@ -38,7 +38,7 @@ async fn a_value_may_be_any_bytes_or_empty() {
 
 #[tokio::test]
 async fn a_key_may_be_any_bytes() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     for byte in 0..=255_u8 {
         let path = format!("/v1/kv/%{byte:02x}");
         node.put(&path, format!("value {byte}")).await.ok();
@@ -51,7 +51,7 @@ async fn a_key_may_be_any_bytes() {
 
 #[tokio::test]
 async fn a_slash_in_a_key_may_be_encoded_or_not() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     node.put("/v1/kv/users/7/name", "Ada").await.ok();
     assert_eq!(node.get("/v1/kv/users%2F7%2fname").await.ok().body, "Ada");
     node.put("/v1/kv//leading//and/trailing/", "x").await.ok();
@@ -61,7 +61,7 @@ async fn a_slash_in_a_key_may_be_encoded_or_not() {
 
 #[tokio::test]
 async fn a_plus_is_a_space_only_in_a_query() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     node.put("/v1/kv/a+b", "plus").await.ok();
     node.put("/v1/kv/a%20b", "space").await.ok();
     assert_eq!(node.get("/v1/kv/a%2Bb").await.ok().body, "plus");
@@ -72,7 +72,7 @@ async fn a_plus_is_a_space_only_in_a_query() {
 
 #[tokio::test]
 async fn an_append_extends_the_value_or_creates_it() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     node.post("/v1/kv/log/append", "one").await.ok();
     let appended = node.post("/v1/kv/log/append", ",two").await.ok();
     assert_eq!(appended.json(), json!({"version": 2, "revision": 2}));
@@ -81,7 +81,7 @@ async fn an_append_extends_the_value_or_creates_it() {
 
 #[tokio::test]
 async fn a_key_may_end_in_append() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     node.put("/v1/kv/log/append", "a value").await.ok();
     node.post("/v1/kv/log/append/append", " and more").await.ok();
     assert_eq!(node.get("/v1/kv/log/append").await.ok().body, "a value and more");
@@ -90,12 +90,12 @@ async fn a_key_may_end_in_append() {
 
 #[tokio::test]
 async fn a_post_without_a_verb_is_rejected() {
-    Node::new().post("/v1/kv/log", "x").await.is_error(405, ErrorCode::BadInput);
+    HttpFixture::new().post("/v1/kv/log", "x").await.is_error(405, ErrorCode::BadInput);
 }
 
 #[tokio::test]
 async fn a_delete_says_whether_the_key_existed() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     node.put("/v1/kv/k", "v").await.ok();
     assert_eq!(node.delete("/v1/kv/k").await.ok().json(), json!({"deleted": true, "revision": 2}));
     assert_eq!(node.delete("/v1/kv/k").await.ok().json(), json!({"deleted": false, "revision": 2}));
@@ -104,7 +104,7 @@ async fn a_delete_says_whether_the_key_existed() {
 
 #[tokio::test]
 async fn expect_version_allows_only_one_write_per_version() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     node.put("/v1/kv/k?expect_version=0", "created").await.ok();
     node.put("/v1/kv/k?expect_version=0", "again").await.is_error(412, ErrorCode::VersionMismatch);
     node.post("/v1/kv/k/append?expect_version=1", "!").await.ok();
@@ -115,14 +115,14 @@ async fn expect_version_allows_only_one_write_per_version() {
 
 #[tokio::test]
 async fn a_tag_does_not_match_after_the_key_was_deleted_and_created_again() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     node.put("/v1/kv/k", "first life").await.ok();
     let tag = node.get("/v1/kv/k").await.header("etag").to_owned();
     node.delete("/v1/kv/k").await.ok();
     node.put("/v1/kv/k", "second life").await.ok();
     // The version is 1 again, but the revision is not.
-    let answer = node.ask_if(Method::PUT, "/v1/kv/k", ("if-match", &tag), "x").await;
-    answer.is_error(412, ErrorCode::VersionMismatch);
+    let response = node.ask_if(Method::PUT, "/v1/kv/k", ("if-match", &tag), "x").await;
+    response.is_error(412, ErrorCode::VersionMismatch);
     let tag = node.get("/v1/kv/k").await.header("etag").to_owned();
     node.ask_if(Method::PUT, "/v1/kv/k", ("if-match", &tag), "third").await.ok();
     assert_eq!(node.get("/v1/kv/k").await.ok().body, "third");
@@ -130,12 +130,12 @@ async fn a_tag_does_not_match_after_the_key_was_deleted_and_created_again() {
 
 #[tokio::test]
 async fn a_scan_returns_pages() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     for key in ["a", "b/1", "b/2", "b/3", "c"] {
         node.put(&format!("/v1/kv/{key}"), key).await.ok();
     }
-    let keys = |answer: &Answer| -> Vec<Value> {
-        answer.json()["items"].as_array().unwrap().iter().map(|item| item["key"].clone()).collect()
+    let keys = |response: &Response| -> Vec<Value> {
+        response.json()["items"].as_array().unwrap().iter().map(|item| item["key"].clone()).collect()
     };
     let first = node.get("/v1/kv?prefix=b/&limit=2").await.ok();
     assert_eq!(keys(&first), ["Yi8x", "Yi8y"]);
@@ -151,7 +151,7 @@ async fn a_scan_returns_pages() {
 
 #[tokio::test]
 async fn a_transaction_takes_one_of_two_branches() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     let txn = json!({
         "compare": [{"key": "aw==", "version": 0, "relation": "="}],
         "then": [{"op": "put", "key": "aw==", "value": "dg=="}],

@@ -15,22 +15,22 @@ fn member(node: u64) -> (NodeId, Member) {
 }
 
 /// Returns node 1 as the leader of a cluster with voters 1 to 3 and these learners.
-fn cluster(learners: &[u64]) -> Node {
+fn cluster(learners: &[u64]) -> HttpFixture {
     let mut members = Membership::of_voters((1..=3).map(member));
     members.learners = learners.iter().copied().map(NodeId).collect();
     members.members.extend(learners.iter().copied().map(member));
     members.version = 3;
-    Node::among(KvLimits::default(), members)
+    HttpFixture::among(KvLimits::default(), members)
 }
 
 /// Returns the ids of the voters and of the learners.
-fn ids_by_role(node: &Node) -> (Vec<u64>, Vec<u64>) {
+fn ids_by_role(node: &HttpFixture) -> (Vec<u64>, Vec<u64>) {
     let members = node.log.status().engine.membership;
     let ids = |nodes: &std::collections::BTreeSet<NodeId>| nodes.iter().map(|node| node.0).collect();
     (ids(&members.voters), ids(&members.learners))
 }
 
-fn changes(node: &Node) -> usize {
+fn changes(node: &HttpFixture) -> usize {
     node.log.changes.lock().len()
 }
 
@@ -106,7 +106,7 @@ async fn a_learner_that_gets_another_address_stays_a_learner() {
 }
 
 #[tokio::test]
-async fn the_answer_to_an_added_member_contains_the_founders() {
+async fn the_response_to_an_added_member_contains_the_founders() {
     let node = cluster(&[]);
     let reply: MemberAddedReply = serde_json::from_slice(&node.post("/v1/members", FOUR).await.ok().body).unwrap();
     assert_eq!((reply.founders.len(), reply.founders[0].id), (1, 1), "the founders, not the present members");
@@ -115,7 +115,7 @@ async fn the_answer_to_an_added_member_contains_the_founders() {
 }
 
 #[tokio::test]
-async fn a_repeated_request_changes_nothing_and_gets_the_same_answer() {
+async fn a_repeated_request_changes_nothing_and_gets_the_same_response() {
     let node = cluster(&[]);
     let first = node.post("/v1/members", FOUR).await.ok().json();
     for again in [FOUR, r#"{"id":4}"#, r#"{"id":4,"expect_version":3}"#, r#"{"id":4,"replaces":9}"#] {
@@ -125,7 +125,7 @@ async fn a_repeated_request_changes_nothing_and_gets_the_same_answer() {
 }
 
 #[tokio::test]
-async fn a_request_waits_until_the_present_change_is_complete() {
+async fn a_request_waits_until_the_current_change_is_complete() {
     let node = cluster(&[4]);
     let learner = r#"{"id":4,"learner":true}"#;
     node.change_status(|status| status.engine.is_changing = true);
@@ -215,7 +215,7 @@ async fn a_voter_can_be_demoted_unless_it_is_the_last() {
     let node = cluster(&[]);
     node.post("/v1/members", r#"{"id":2,"learner":true}"#).await.ok();
     assert_eq!(ids_by_role(&node), (vec![1, 3], vec![2]));
-    let alone = Node::new();
+    let alone = HttpFixture::new();
     alone.delete("/v1/members/1").await.is_error(400, ErrorCode::BadInput);
     let error = alone.post("/v1/members", r#"{"id":1,"learner":true}"#).await.is_error(400, ErrorCode::BadInput);
     assert!(error.message.contains("last voter"), "{error:?}");
@@ -223,7 +223,7 @@ async fn a_voter_can_be_demoted_unless_it_is_the_last() {
 }
 
 /// Adds the node with another store id.
-async fn with_another_disk(node: &Node, id: u64) -> Answer {
+async fn with_another_disk(node: &HttpFixture, id: u64) -> Response {
     let other = json!({"id": id, "address": "127.0.0.1:7009", "store": "ff", "learner": true});
     node.post("/v1/members", other.to_string()).await
 }
@@ -266,7 +266,7 @@ async fn a_change_that_expects_another_version_is_rejected() {
     assert!(error.message.contains("version 2") && error.message.contains('3'), "{error:?}");
     assert_eq!(changes(&node), 0);
     node.post("/v1/members", meant_for(3).to_string()).await.ok();
-    node.next_fails_at_the_change(Rejection::MembershipChanged { expected: 4, present: 5 });
+    node.next_fails_at_the_change(Rejection::MembershipChanged { expected: 4, current: 5 });
     node.delete("/v1/members/2").await.is_error(412, ErrorCode::MembersChanged);
 }
 
@@ -317,13 +317,13 @@ async fn invalid_member_requests_are_rejected_without_a_read_barrier() {
 async fn each_rejection_of_the_log_has_its_code() {
     let (lags, moved) = (
         Rejection::LearnerLags { node: NodeId(4), behind: 5000 },
-        Rejection::MembershipChanged { expected: 3, present: 4 },
+        Rejection::MembershipChanged { expected: 3, current: 4 },
     );
     let rejections = [
         (Rejection::ChangePending, 409, ErrorCode::ChangePending),
         (lags, 409, ErrorCode::LearnerLags),
         (moved, 412, ErrorCode::MembersChanged),
-        (Rejection::NoLiveMajority { voters: 2, answering: 1 }, 409, ErrorCode::NoLiveMajority),
+        (Rejection::NoLiveMajority { voters: 2, responding: 1 }, 409, ErrorCode::NoLiveMajority),
         (Rejection::InvalidMembership { reason: "no".into() }, 400, ErrorCode::BadInput),
         (Rejection::NoLeader, 503, ErrorCode::NoLeader),
         (Rejection::NotReady, 503, ErrorCode::NoLeader),
@@ -347,8 +347,8 @@ async fn without_a_read_barrier_nothing_is_changed() {
     let node = cluster(&[]);
     for error in [RequestError::from(Rejection::NoLeader), RequestError::Unknown { waited_ms: 5 }] {
         node.next_fails(error);
-        let answer = node.post("/v1/members", FOUR).await;
-        assert_eq!(answer.status, StatusCode::SERVICE_UNAVAILABLE, "{answer:?}");
+        let response = node.post("/v1/members", FOUR).await;
+        assert_eq!(response.status, StatusCode::SERVICE_UNAVAILABLE, "{response:?}");
     }
     assert_eq!(changes(&node), 0);
 }

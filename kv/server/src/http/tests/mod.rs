@@ -36,20 +36,20 @@ use tower::ServiceExt;
 
 use super::*;
 
-struct Node {
+struct HttpFixture {
     log: Arc<FakeLog>,
     router: Router,
     service: Arc<Service>,
 }
 
 #[derive(Debug)]
-struct Answer {
+struct Response {
     status: StatusCode,
     headers: HeaderMap,
     body: Bytes,
 }
 
-impl Answer {
+impl Response {
     fn header(&self, name: &str) -> &str {
         self.headers.get(name).unwrap_or_else(|| panic!("no {name} in {self:?}")).to_str().unwrap()
     }
@@ -74,29 +74,29 @@ impl Answer {
 
     /// Asserts a success.
     #[track_caller]
-    fn ok(self) -> Answer {
+    fn ok(self) -> Response {
         assert_eq!(self.status, StatusCode::OK, "{self:?}");
         self
     }
 }
 
-impl Node {
-    fn new() -> Node {
-        Node::with(KvLimits::default())
+impl HttpFixture {
+    fn new() -> HttpFixture {
+        HttpFixture::with(KvLimits::default())
     }
 
-    fn with(limits: KvLimits) -> Node {
-        Node::over(FakeLog::alone(), |parts| parts.settings.limits = limits)
+    fn with(limits: KvLimits) -> HttpFixture {
+        HttpFixture::over(FakeLog::alone(), |parts| parts.settings.limits = limits)
     }
 
     /// Creates node 1, the leader of these members.
-    fn among(limits: KvLimits, members: Membership) -> Node {
-        Node::over(FakeLog::new(members), |parts| parts.settings.limits = limits)
+    fn among(limits: KvLimits, members: Membership) -> HttpFixture {
+        HttpFixture::over(FakeLog::new(members), |parts| parts.settings.limits = limits)
     }
 
-    fn over(log: Arc<FakeLog>, change: impl FnOnce(&mut Parts)) -> Node {
+    fn over(log: Arc<FakeLog>, change: impl FnOnce(&mut Parts)) -> HttpFixture {
         let service = log.service_with(change);
-        Node { log, router: router(service.clone()), service }
+        HttpFixture { log, router: router(service.clone()), service }
     }
 
     /// Makes the next request to the log fail.
@@ -110,7 +110,7 @@ impl Node {
     }
 
     /// Replaces the reply to the next command.
-    fn next_is_answered(&self, reply: impl Into<Bytes>) {
+    fn next_gets_response(&self, reply: impl Into<Bytes>) {
         *self.log.reply.lock() = Some(reply.into());
     }
 
@@ -118,39 +118,39 @@ impl Node {
         change(&mut self.log.status.lock());
     }
 
-    async fn send(&self, request: Request<Body>) -> Answer {
+    async fn send(&self, request: Request<Body>) -> Response {
         let response = self.router.clone().oneshot(request).await.unwrap();
         let (head, body) = response.into_parts();
-        Answer { status: head.status, headers: head.headers, body: to_bytes(body, usize::MAX).await.unwrap() }
+        Response { status: head.status, headers: head.headers, body: to_bytes(body, usize::MAX).await.unwrap() }
     }
 
-    async fn ask(&self, method: Method, path: &str, body: impl Into<Body>) -> Answer {
+    async fn ask(&self, method: Method, path: &str, body: impl Into<Body>) -> Response {
         self.send(Request::builder().method(method).uri(path).body(body.into()).unwrap()).await
     }
 
-    async fn ask_if(&self, method: Method, path: &str, header: (&str, &str), body: &'static str) -> Answer {
+    async fn ask_if(&self, method: Method, path: &str, header: (&str, &str), body: &'static str) -> Response {
         self.ask_with(method, path, &[header], body).await
     }
 
-    async fn ask_with(&self, method: Method, path: &str, headers: &[(&str, &str)], body: impl Into<Body>) -> Answer {
+    async fn ask_with(&self, method: Method, path: &str, headers: &[(&str, &str)], body: impl Into<Body>) -> Response {
         let request = Request::builder().method(method).uri(path);
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
         self.send(request.body(body.into()).unwrap()).await
     }
 
-    async fn get(&self, path: &str) -> Answer {
+    async fn get(&self, path: &str) -> Response {
         self.ask(Method::GET, path, Body::empty()).await
     }
 
-    async fn put(&self, path: &str, value: impl Into<Body>) -> Answer {
+    async fn put(&self, path: &str, value: impl Into<Body>) -> Response {
         self.ask(Method::PUT, path, value).await
     }
 
-    async fn post(&self, path: &str, body: impl Into<Body>) -> Answer {
+    async fn post(&self, path: &str, body: impl Into<Body>) -> Response {
         self.ask(Method::POST, path, body).await
     }
 
-    async fn delete(&self, path: &str) -> Answer {
+    async fn delete(&self, path: &str) -> Response {
         self.ask(Method::DELETE, path, Body::empty()).await
     }
 }

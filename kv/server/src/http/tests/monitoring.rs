@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::*;
 
-impl Node {
+impl HttpFixture {
     async fn assert_metrics(&self, lines: impl IntoIterator<Item = impl AsRef<str>>) {
         let text = String::from_utf8(self.get("/metrics").await.ok().body.to_vec()).unwrap();
         for line in lines {
@@ -27,7 +27,7 @@ fn count((operation, outcome, count): (&str, &str, u64)) -> String {
 
 #[tokio::test]
 async fn requests_are_counted_by_operation_and_outcome() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     node.put("/v1/kv/k", "v").await.ok();
     node.put("/v1/kv/k?expect_version=9", "v").await;
     node.get("/v1/kv/k").await.ok();
@@ -58,7 +58,7 @@ async fn requests_are_counted_by_operation_and_outcome() {
 
 #[tokio::test(start_paused = true)]
 async fn a_request_whose_client_leaves_is_counted() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     let _closed = node.log.gate.lock().await;
     tokio::time::timeout(Duration::from_millis(1), node.put("/v1/kv/k", "v")).await.unwrap_err();
     node.assert_metrics([("put", "cancelled", 1), ("put", "ok", 0)].map(count)).await;
@@ -70,7 +70,7 @@ async fn lag_holes_and_a_full_disk_are_in_metrics_and_overview() {
     let log = FakeLog::new(Membership::of_voters([1, 2].map(member)));
     let mut counts = Counts::default();
     counts.replica.holes = Holes { ranges: vec![(LogIndex(11), LogIndex(13))], entries: 3 };
-    let node = Node::over(log, |parts| parts.counts = Box::new(move || counts.clone()));
+    let node = HttpFixture::over(log, |parts| parts.counts = Box::new(move || counts.clone()));
     node.service.fill_disk();
     node.change_status(|status| {
         (status.engine.commit_index, status.engine.last_index) = (LogIndex(10), LogIndex(14));
@@ -93,7 +93,7 @@ async fn lag_holes_and_a_full_disk_are_in_metrics_and_overview() {
 }
 
 /// Returns node 1 of two. It knows only the log of node 2, which has a switch of the engine and a hole.
-pub(super) fn node_with_a_reported_log() -> Node {
+pub(super) fn node_with_a_reported_log() -> HttpFixture {
     let member = |id: u64| (NodeId(id), Member { address: format!("h:{id}"), store: StoreId(id.into()), priority: 0 });
     let range = |first: u64, last: u64, round: u64, engine: &str| SummaryRange {
         first: LogIndex(first),
@@ -106,7 +106,7 @@ pub(super) fn node_with_a_reported_log() -> Node {
     let mut counts = Counts::default();
     counts.replica.logs.insert(NodeId(2), ReportedLog { summary, age: Duration::from_secs(9) });
     let log = FakeLog::new(Membership::of_voters([1, 2].map(member)));
-    Node::over(log, |parts| parts.counts = Box::new(move || counts.clone()))
+    HttpFixture::over(log, |parts| parts.counts = Box::new(move || counts.clone()))
 }
 
 #[tokio::test]
@@ -123,7 +123,7 @@ async fn the_overview_has_the_last_log_of_an_unreachable_member_in_the_words_of_
 
 #[tokio::test]
 async fn the_overview_and_its_events_use_the_word_of_the_running_engine() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     node.add_to_history();
     let cases = [("raft", 5, "term", "5"), ("paxos", Era::FIRST.next(1).first_ballot().round + 2, "ballot", "e1:2.1")];
     for (engine, round, word, label) in cases {
@@ -141,7 +141,7 @@ async fn the_overview_and_its_events_use_the_word_of_the_running_engine() {
 
 #[tokio::test]
 async fn the_history_keeps_only_the_newest_samples_and_events() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     for index in 1..=310 {
         node.put("/v1/kv/secret", "secret").await.ok();
         node.change_status(|status| status.snapshot_index = LogIndex(index));
@@ -157,7 +157,7 @@ async fn the_history_keeps_only_the_newest_samples_and_events() {
 
 #[tokio::test]
 async fn a_link_from_another_site_opens_the_page_and_nothing_else() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     let link = [("sec-fetch-site", "cross-site"), ("sec-fetch-dest", "document")];
     let page = node.ask_with(Method::GET, "/", &link, "").await.ok();
     let policy = page.header("content-security-policy");

@@ -14,7 +14,7 @@ async fn the_status_has_every_field() {
         EngineInfo { options: &[option("uncommitted-entries-max", false)], ..EngineInfo::new("raft") },
         EngineInfo { options: &[option("reconfiguration-window", true)], ..EngineInfo::new("paxos") },
     ];
-    let node = Node::over(FakeLog::alone(), |parts| parts.settings.engines.0[0] = EngineSet::new(ENGINES));
+    let node = HttpFixture::over(FakeLog::alone(), |parts| parts.settings.engines.0[0] = EngineSet::new(ENGINES));
     node.put("/v1/kv/k", "v").await.ok();
     let mut status = node.get("/v1/status").await.ok().json();
     let options = status.as_object_mut().unwrap().remove("engine_options").unwrap();
@@ -56,7 +56,7 @@ async fn the_status_has_every_field() {
 
 #[tokio::test]
 async fn a_node_is_live_at_once_and_ready_once_it_knows_a_leader() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     node.change_status(|status| status.engine.leader = None);
     node.get("/health/live").await.ok();
     assert_eq!(node.get("/health/ready").await.status, StatusCode::SERVICE_UNAVAILABLE);
@@ -66,19 +66,19 @@ async fn a_node_is_live_at_once_and_ready_once_it_knows_a_leader() {
 
 #[tokio::test]
 async fn a_node_is_ready_only_if_a_write_succeeds() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     node.next_fails(Rejection::NoQuorum { waited_ms: 3000 });
-    let answer = node.get("/health/ready").await;
-    assert_eq!(answer.status, StatusCode::SERVICE_UNAVAILABLE);
-    let answer = answer.json();
-    assert_eq!((&answer["ready"], &answer["leader_known"]), (&json!(false), &json!(true)));
-    assert!(answer["message"].as_str().unwrap().contains("a quorum"), "{answer}");
+    let response = node.get("/health/ready").await;
+    assert_eq!(response.status, StatusCode::SERVICE_UNAVAILABLE);
+    let response = response.json();
+    assert_eq!((&response["ready"], &response["leader_known"]), (&json!(false), &json!(true)));
+    assert!(response["message"].as_str().unwrap().contains("a quorum"), "{response}");
     assert_eq!(*node.log.modes.lock(), [ReadMode::Log]);
 }
 
 #[tokio::test]
 async fn health_checks_share_one_write_per_second() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     futures_util::future::join_all((0..50).map(|_| async { node.get("/health/ready").await.ok() })).await;
     for _ in 0..50 {
         node.get("/health/ready").await.ok();
@@ -88,29 +88,29 @@ async fn health_checks_share_one_write_per_second() {
 }
 
 #[tokio::test]
-async fn a_node_whose_disk_does_not_answer_is_live_and_says_why_it_is_not_ready() {
-    let node = Node::new();
+async fn a_node_whose_disk_does_not_respond_is_live_and_says_why_it_is_not_ready() {
+    let node = HttpFixture::new();
     node.change_status(|status| status.stalls.disk = Duration::from_secs(9));
     node.get("/health/live").await.ok();
-    let answer = node.get("/health/ready").await;
-    assert_eq!(answer.status, StatusCode::SERVICE_UNAVAILABLE);
+    let response = node.get("/health/ready").await;
+    assert_eq!(response.status, StatusCode::SERVICE_UNAVAILABLE);
     assert!(
-        answer.json()["message"].as_str().unwrap().contains("disk has not completed a write for 9 s"),
-        "{answer:?}"
+        response.json()["message"].as_str().unwrap().contains("disk has not completed a write for 9 s"),
+        "{response:?}"
     );
 }
 
 #[tokio::test]
 async fn a_node_whose_engine_does_not_run_is_not_live() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     node.change_status(|status| status.stalls.engine = Duration::from_secs(9));
-    let answer = node.get("/health/live").await;
-    assert_eq!((answer.status, &answer.json()["live"]), (StatusCode::SERVICE_UNAVAILABLE, &json!(false)));
+    let response = node.get("/health/live").await;
+    assert_eq!((response.status, &response.json()["live"]), (StatusCode::SERVICE_UNAVAILABLE, &json!(false)));
 }
 
 #[tokio::test]
 async fn a_node_that_is_not_a_member_is_not_ready() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     node.get("/health/ready").await.ok();
     for store in [None, Some(StoreId(8))] {
         node.change_status(|status| {
@@ -118,17 +118,17 @@ async fn a_node_that_is_not_a_member_is_not_ready() {
             let members = store.map(|store| (NodeId(1), Member { address, store, priority: 0 }));
             status.engine.membership = Arc::new(Membership::of_voters(members));
         });
-        let answer = node.get("/health/ready").await;
-        assert_eq!(answer.status, StatusCode::SERVICE_UNAVAILABLE);
-        let answer = answer.json();
-        assert_eq!((&answer["ready"], &answer["member"]), (&json!(false), &json!(false)));
-        assert!(answer["message"].as_str().unwrap().contains("kv-service members"), "{answer}");
+        let response = node.get("/health/ready").await;
+        assert_eq!(response.status, StatusCode::SERVICE_UNAVAILABLE);
+        let response = response.json();
+        assert_eq!((&response["ready"], &response["member"]), (&json!(false), &json!(false)));
+        assert!(response["message"].as_str().unwrap().contains("kv-service members"), "{response}");
     }
 }
 
 #[tokio::test]
-async fn leadership_is_transferred_or_the_answer_says_why_not() {
-    let node = Node::new();
+async fn leadership_is_transferred_or_the_response_says_why_not() {
+    let node = HttpFixture::new();
     assert_eq!(node.post("/v1/leader/transfer?to=2", "").await.ok().json(), json!({"leader_id": 2}));
     node.post("/v1/leader/transfer", "").await.is_error(503, ErrorCode::TransferFailed);
     node.next_fails(Rejection::NotAVoter { node: NodeId(4) });

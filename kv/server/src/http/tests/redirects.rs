@@ -3,8 +3,8 @@
 use super::*;
 
 /// Returns a follower that knows this leader.
-fn follower(leader: Option<u64>) -> Node {
-    let node = Node::new();
+fn follower(leader: Option<u64>) -> HttpFixture {
+    let node = HttpFixture::new();
     node.change_status(|status| {
         status.engine.role = Role::Follower;
         status.engine.leader = leader.map(NodeId);
@@ -31,9 +31,9 @@ const ALL: [(Method, &str); 12] = [
 async fn a_follower_redirects_without_running_the_request() {
     let node = follower(Some(2));
     for (method, path) in ALL {
-        let answer = node.ask(method, path, "{}").await;
-        assert_eq!(answer.is_error(307, ErrorCode::NotLeader).leader, Some(2));
-        assert_eq!(answer.header("location"), format!("http://two.example:8002{path}"));
+        let response = node.ask(method, path, "{}").await;
+        assert_eq!(response.is_error(307, ErrorCode::NotLeader).leader, Some(2));
+        assert_eq!(response.header("location"), format!("http://two.example:8002{path}"));
     }
     assert_eq!(node.log.status().applied_index, LogIndex::ZERO);
     assert_eq!(node.log.barriers.load(Ordering::Relaxed), 0);
@@ -53,7 +53,7 @@ async fn without_the_leaders_address_a_redirect_is_a_503() {
 
 #[tokio::test]
 async fn the_leader_never_redirects_and_a_follower_only_on_request() {
-    Node::new().put("/v1/kv/k?redirect=1", "v").await.ok();
+    HttpFixture::new().put("/v1/kv/k?redirect=1", "v").await.ok();
     let node = follower(Some(2));
     node.put("/v1/kv/k?redirect=0", "v").await.ok();
     node.put("/v1/kv/k", "v").await.ok();
@@ -62,7 +62,7 @@ async fn the_leader_never_redirects_and_a_follower_only_on_request() {
 #[tokio::test]
 async fn an_invalid_address_from_a_peer_is_not_used() {
     for address in ["", "no-port", "user@host:1", "host:1/path", "host:1\r\nx: y", "a b:1"] {
-        let node = Node::among(KvLimits::default(), Membership::default());
+        let node = HttpFixture::among(KvLimits::default(), Membership::default());
         node.log.http_addresses.lock().insert(NodeId(2), address.to_owned());
         node.change_status(|status| (status.engine.role, status.engine.leader) = (Role::Follower, Some(NodeId(2))));
         node.get("/v1/kv/k?redirect=1").await.is_error(503, ErrorCode::NoLeader);

@@ -11,7 +11,7 @@ use super::*;
 
 #[tokio::test]
 async fn every_read_except_stale_ones_needs_a_barrier() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     node.put("/v1/kv/k", "v").await.ok();
     node.get("/v1/kv/k?consistency=stale").await.ok();
     node.get("/v1/kv?consistency=stale").await.ok();
@@ -24,7 +24,7 @@ async fn every_read_except_stale_ones_needs_a_barrier() {
 
 #[tokio::test]
 async fn a_read_uses_the_requested_consistency() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     for path in ["/v1/kv/k", "/v1/kv"] {
         for (consistency, mode) in [("linearizable", ReadMode::Index), ("lease", ReadMode::Lease)] {
             node.get(&format!("{path}?consistency={consistency}")).await;
@@ -35,7 +35,7 @@ async fn a_read_uses_the_requested_consistency() {
 
 #[tokio::test]
 async fn a_stale_read_works_without_a_quorum() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     node.put("/v1/kv/k", "v").await.ok();
     node.next_fails(Rejection::NoLeader);
     assert_eq!(node.get("/v1/kv/k?consistency=stale").await.ok().body, "v");
@@ -43,7 +43,7 @@ async fn a_stale_read_works_without_a_quorum() {
 
 #[tokio::test]
 async fn a_request_takes_no_longer_than_its_client_waits() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     let patient = node.service.settings().request_timeout;
     for (header, timeout_max) in [("60000", patient), ("40", Duration::from_millis(40))] {
         for method in [Method::PUT, Method::GET] {
@@ -55,7 +55,7 @@ async fn a_request_takes_no_longer_than_its_client_waits() {
 }
 
 /// Serves the node on a real port until the sender is dropped.
-async fn served(node: &Node) -> (SocketAddr, oneshot::Sender<()>, tokio::task::JoinHandle<()>) {
+async fn served(node: &HttpFixture) -> (SocketAddr, oneshot::Sender<()>, tokio::task::JoinHandle<()>) {
     let config = ListenerConfig { address: "127.0.0.1:0".parse().unwrap(), files_max: 100, per_address_max: None };
     let server = Listener::bind(config).await.unwrap();
     let address = server.local_addr();
@@ -67,7 +67,7 @@ async fn served(node: &Node) -> (SocketAddr, oneshot::Sender<()>, tokio::task::J
 
 #[tokio::test]
 async fn the_client_library_works_with_the_server() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     let (address, _stop, _serving) = served(&node).await;
     let client = HttpClient::new([address.to_string()]).unwrap();
     let key = b"any/key \xff+%";
@@ -92,7 +92,7 @@ async fn the_client_library_works_with_the_server() {
 
 #[tokio::test]
 async fn a_stopping_server_closes_idle_connections() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     let (address, stop, serving) = served(&node).await;
     let client = HttpClient::new([address.to_string()]).unwrap();
     client.put(b"k", "v".into(), WriteOptions::default()).await.unwrap();
@@ -104,7 +104,7 @@ async fn a_stopping_server_closes_idle_connections() {
 
 #[tokio::test]
 async fn a_connection_is_closed_two_minutes_after_its_last_request() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     let (address, _stop, _serving) = served(&node).await;
     let mut idle = tokio::net::TcpStream::connect(address).await.unwrap();
     idle.write_all(b"GET /health/live HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
@@ -117,7 +117,7 @@ async fn a_connection_is_closed_two_minutes_after_its_last_request() {
 
 #[tokio::test(start_paused = true)]
 async fn a_body_that_takes_longer_than_the_request_timeout_is_rejected() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     let (since, limit) = (tokio::time::Instant::now(), node.service.settings().request_timeout);
     let body = Body::from_stream(futures_util::stream::pending::<Result<Bytes, std::convert::Infallible>>());
     node.put("/v1/kv/k", body).await.is_error(400, ErrorCode::BadInput);
@@ -126,7 +126,7 @@ async fn a_body_that_takes_longer_than_the_request_timeout_is_rejected() {
 
 #[tokio::test(start_paused = true)]
 async fn a_connection_that_sends_nothing_is_soon_closed() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     let (address, _stop, _serving) = served(&node).await;
     let since = tokio::time::Instant::now();
     let mut silent = tokio::net::TcpStream::connect(address).await.unwrap();
@@ -139,12 +139,12 @@ async fn an_array_is_not_taken_for_an_object() {
     for (path, body) in
         [("/v1/txn", "[]"), ("/v1/sessions", " [5000]"), ("/v1/members", "[1]"), ("/v1/engine", r#"["paxos"]"#)]
     {
-        Node::new().post(path, body).await.is_error(400, ErrorCode::BadInput);
+        HttpFixture::new().post(path, body).await.is_error(400, ErrorCode::BadInput);
     }
 }
 
 #[tokio::test]
 async fn a_comparison_with_two_targets_is_rejected() {
     let txn = r#"{"compare": [{"key": "aw==", "version": 0, "value": "dg==", "relation": "="}]}"#;
-    Node::new().post("/v1/txn", txn).await.is_error(400, ErrorCode::BadInput);
+    HttpFixture::new().post("/v1/txn", txn).await.is_error(400, ErrorCode::BadInput);
 }

@@ -7,41 +7,41 @@ use super::*;
 
 /// A node, and a session that is open there.
 struct InSession {
-    node: Node,
+    node: HttpFixture,
     session: String,
 }
 
 impl std::ops::Deref for InSession {
-    type Target = Node;
+    type Target = HttpFixture;
 
-    fn deref(&self) -> &Node {
+    fn deref(&self) -> &HttpFixture {
         &self.node
     }
 }
 
 async fn node() -> InSession {
-    let node = Node::new();
+    let node = HttpFixture::new();
     let session = open(&node, "").await;
     InSession { node, session }
 }
 
 /// Opens a session, and returns its id.
-pub(super) async fn open(node: &Node, body: &'static str) -> String {
-    let answer = node.post("/v1/sessions", body).await;
-    assert_eq!(answer.status, StatusCode::CREATED, "{answer:?}");
-    answer.json()["session"].as_str().unwrap().to_owned()
+pub(super) async fn open(node: &HttpFixture, body: &'static str) -> String {
+    let response = node.post("/v1/sessions", body).await;
+    assert_eq!(response.status, StatusCode::CREATED, "{response:?}");
+    response.json()["session"].as_str().unwrap().to_owned()
 }
 
 impl InSession {
     /// Sends a write with this number in the session.
-    async fn write(&self, number: &str, method: Method, path: &str, body: impl Into<Body>) -> Answer {
+    async fn write(&self, number: &str, method: Method, path: &str, body: impl Into<Body>) -> Response {
         let headers = [("quorate-session", &*self.session), ("quorate-request", number)];
         self.ask_with(method, path, &headers, body).await
     }
 }
 
 #[tokio::test]
-async fn a_repeated_write_is_applied_once_and_gets_the_same_answer() {
+async fn a_repeated_write_is_applied_once_and_gets_the_same_response() {
     let node = node().await;
     let txn = r#"{"then":[{"op":"append","key":"aw==","suffix":"IQ=="}]}"#;
     let writes = [
@@ -110,14 +110,14 @@ async fn invalid_session_headers_are_rejected() {
     for headers in cases {
         for (method, path) in [(Method::PUT, "/v1/kv/k"), (Method::POST, "/v1/kv/k/append"), (Method::POST, "/v1/txn")]
         {
-            let answer = node.ask_with(method, path, headers, "{}").await;
-            assert_eq!(answer.status, StatusCode::BAD_REQUEST, "{headers:?}");
+            let response = node.ask_with(method, path, headers, "{}").await;
+            assert_eq!(response.status, StatusCode::BAD_REQUEST, "{headers:?}");
         }
     }
     node.get("/v1/kv/k").await.is_error(404, ErrorCode::NotFound);
     for path in ["/v1/kv/k", "/v1/kv", "/v1/watch"] {
-        let answer = node.ask_if(Method::GET, path, ("quorate-session", session), "").await;
-        let error = answer.is_error(400, ErrorCode::BadInput);
+        let response = node.ask_if(Method::GET, path, ("quorate-session", session), "").await;
+        let error = response.is_error(400, ErrorCode::BadInput);
         assert!(error.message.contains("leave it out"), "a read has no session: {error:?}");
     }
 }
@@ -125,7 +125,7 @@ async fn invalid_session_headers_are_rejected() {
 #[tokio::test]
 async fn writes_in_a_missing_or_ended_session_are_not_applied() {
     let node = node().await;
-    let other = InSession { node: Node::new(), session: node.session.clone() };
+    let other = InSession { node: HttpFixture::new(), session: node.session.clone() };
     other.write("1", Method::PUT, "/v1/kv/k", "v").await.is_error(409, ErrorCode::SessionExpired);
     node.write("1", Method::PUT, "/v1/kv/k", "v").await.ok();
     let path = format!("/v1/sessions/{}", node.session);
@@ -173,7 +173,7 @@ async fn the_open_sessions_are_listed_with_their_clients() {
 
 #[tokio::test]
 async fn a_client_with_too_many_sessions_learns_the_reason_and_the_remedy() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     for _ in 0..SESSIONS_PER_CLIENT_MAX / Batch::REQUESTS_MAX {
         let requests = vec![Command::open_session(60_000).into(); Batch::REQUESTS_MAX];
         node.log.apply_command(node.log.kv.auth().encode_batch(&Batch { requests }).unwrap());
@@ -209,7 +209,7 @@ async fn writes_of_a_session_may_arrive_in_any_order() {
 }
 
 #[tokio::test]
-async fn a_full_session_rejects_writes_until_answers_are_acknowledged() {
+async fn a_full_session_rejects_writes_until_responses_are_acknowledged() {
     let node = node().await;
     // Fill the session with unacknowledged replies.
     let session: kv_api::SessionId = node.session.parse().unwrap();
@@ -221,9 +221,9 @@ async fn a_full_session_rejects_writes_until_answers_are_acknowledged() {
     let requests = (1..=SESSION_REPLIES_MAX as u64).map(request).collect();
     node.log.apply_command(node.log.kv.auth().encode_batch(&Batch { requests }).unwrap());
     let headers = [("quorate-session", &*node.session), ("quorate-request", "5000"), ("quorate-acked-below", "1")];
-    let answer = node.ask_with(Method::PUT, "/v1/kv/k", &headers, "v").await;
-    answer.is_error(429, ErrorCode::TooBusy);
-    assert_eq!(answer.header("retry-after"), "1");
+    let response = node.ask_with(Method::PUT, "/v1/kv/k", &headers, "v").await;
+    response.is_error(429, ErrorCode::TooBusy);
+    assert_eq!(response.header("retry-after"), "1");
     node.get("/v1/kv/k").await.is_error(404, ErrorCode::NotFound);
     // This write acknowledges the stored replies.
     node.write("5000", Method::PUT, "/v1/kv/k", "v").await.ok();
@@ -240,19 +240,19 @@ async fn a_number_used_for_two_requests_is_an_error() {
 
 #[tokio::test]
 async fn each_opening_makes_another_session() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     let mut opened = Vec::new();
     for body in ["", "{}", r#"{"ttl_ms":5000}"#] {
-        let answer = node.post("/v1/sessions", body).await;
-        assert_eq!(answer.status, StatusCode::CREATED, "{answer:?}");
-        let session = answer.json()["session"].as_str().unwrap().to_owned();
-        assert_eq!(answer.header("location"), format!("/v1/sessions/{session}"));
+        let response = node.post("/v1/sessions", body).await;
+        assert_eq!(response.status, StatusCode::CREATED, "{response:?}");
+        let session = response.json()["session"].as_str().unwrap().to_owned();
+        assert_eq!(response.header("location"), format!("/v1/sessions/{session}"));
         opened.push(session);
     }
     assert!(opened.is_sorted_by(|one, next| one < next), "ids grow with time: {opened:?}");
     for (asked, given) in [("1", 1_000), ("18446744073709551615", 86_400_000)] {
-        let answer = node.post("/v1/sessions", format!(r#"{{"ttl_ms":{asked}}}"#)).await;
-        assert_eq!(answer.json()["ttl_ms"], given);
+        let response = node.post("/v1/sessions", format!(r#"{{"ttl_ms":{asked}}}"#)).await;
+        assert_eq!(response.json()["ttl_ms"], given);
     }
     let own_id = r#"{"session":"000102030405060708090a0b0c0d0e0f"}"#;
     for bad in [own_id, r#"{"ttl_ms":0}"#, r#"{"ttl_ms":-1}"#, r#"{"ttl":1}"#, "x"] {
@@ -287,7 +287,7 @@ async fn an_ephemeral_key_is_deleted_with_its_session() {
 
 #[tokio::test]
 async fn an_ephemeral_write_needs_a_session() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     node.put("/v1/kv/k?ephemeral=1", "v").await.is_error(400, ErrorCode::BadInput);
     let txn = r#"{"then":[{"op":"put_ephemeral","key":"aw==","value":"dg=="}]}"#;
     node.post("/v1/txn", txn).await.is_error(400, ErrorCode::BadInput);
@@ -296,7 +296,7 @@ async fn an_ephemeral_write_needs_a_session() {
 
 #[tokio::test]
 async fn opening_a_session_can_have_an_unknown_outcome() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     node.next_fails(RequestError::Unknown { waited_ms: 1 });
     node.post("/v1/sessions", "").await.is_error(504, ErrorCode::UnknownOutcome);
     node.next_fails(Rejection::NoLeader);

@@ -70,7 +70,7 @@ fn summary(events: &[Event]) -> Vec<String> {
     events.iter().map(line).collect()
 }
 
-impl Node {
+impl HttpFixture {
     async fn watch(&self, query: &str, last: Option<&str>) -> Events {
         let request = Request::get(format!("/v1/watch{query}"));
         let request = last.into_iter().fold(request, |request, id| request.header("last-event-id", id));
@@ -81,8 +81,8 @@ impl Node {
     }
 
     /// Returns a node with four revisions: put `a/1`, put three keys in a transaction, put `b`, delete `a/1`.
-    async fn with_history() -> Node {
-        let node = Node::new();
+    async fn with_history() -> HttpFixture {
+        let node = HttpFixture::new();
         node.put("/v1/kv/a/1", "one").await.ok();
         // The operations are deliberately not in key order.
         let txn = r#"{"then":[
@@ -98,7 +98,7 @@ impl Node {
 
 #[tokio::test]
 async fn a_watch_without_a_revision_starts_now() {
-    let node = Node::with_history().await;
+    let node = HttpFixture::with_history().await;
     let mut events = node.watch("", None).await;
     assert_eq!(events.starts_after().await, 4);
     assert_eq!(node.log.barriers.load(Ordering::Relaxed), 1, "uses a linearizable read");
@@ -113,7 +113,7 @@ async fn a_watch_without_a_revision_starts_now() {
 
 #[tokio::test]
 async fn a_watch_from_a_revision_delivers_every_change_since() {
-    let node = Node::with_history().await;
+    let node = HttpFixture::with_history().await;
     let mut events = node.watch("?from_revision=1", None).await;
     assert_eq!(events.starts_after().await, 0);
     let all = summary(&events.take(6).await);
@@ -133,7 +133,7 @@ async fn a_watch_from_a_revision_delivers_every_change_since() {
 
 #[tokio::test]
 async fn a_watch_delivers_only_keys_with_its_prefix() {
-    let node = Node::with_history().await;
+    let node = HttpFixture::with_history().await;
     let mut events = node.watch("?from_revision=1&prefix=a/", None).await;
     events.starts_after().await;
     let all = summary(&events.take(4).await);
@@ -146,7 +146,7 @@ async fn a_watch_delivers_only_keys_with_its_prefix() {
 
 #[tokio::test]
 async fn a_watch_resumes_after_any_event() {
-    let node = Node::with_history().await;
+    let node = HttpFixture::with_history().await;
     for (query, count) in [("?from_revision=1", 6), ("?from_revision=1&prefix=a/", 4)] {
         let mut events = node.watch(query, None).await;
         events.starts_after().await;
@@ -162,7 +162,7 @@ async fn a_watch_resumes_after_any_event() {
 
 #[tokio::test]
 async fn the_end_of_a_session_deletes_its_keys_at_one_revision() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     let session = sessions::open(&node, "").await;
     for (number, key) in [("1", "x"), ("2", "y")] {
         let headers = [("quorate-session", &*session), ("quorate-request", number)];
@@ -180,15 +180,15 @@ async fn the_end_of_a_session_deletes_its_keys_at_one_revision() {
 
 #[tokio::test]
 async fn a_compacted_revision_is_rejected() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     node.log.machine.lock().limit_change_log(1);
     for value in ["1", "2", "3"] {
         node.put("/v1/kv/k", value).await.ok();
     }
-    let answer = node.get("/v1/watch?from_revision=1").await;
-    assert_eq!(answer.is_error(410, ErrorCode::Compacted).first_revision, Some(3));
-    let answer = node.ask_if(Method::GET, "/v1/watch", ("last-event-id", "1"), "").await;
-    answer.is_error(410, ErrorCode::Compacted);
+    let response = node.get("/v1/watch?from_revision=1").await;
+    assert_eq!(response.is_error(410, ErrorCode::Compacted).first_revision, Some(3));
+    let response = node.ask_if(Method::GET, "/v1/watch", ("last-event-id", "1"), "").await;
+    response.is_error(410, ErrorCode::Compacted);
     let mut events = node.watch("?from_revision=3", None).await;
     events.starts_after().await;
     assert_eq!(summary(&events.take(1).await), ["3 k=3"]);
@@ -196,7 +196,7 @@ async fn a_compacted_revision_is_rejected() {
 
 #[tokio::test]
 async fn a_watch_that_falls_behind_ends_with_an_event() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     node.log.machine.lock().limit_change_log(1);
     let mut events = node.watch("", None).await;
     assert_eq!(events.starts_after().await, 0);
@@ -210,10 +210,10 @@ async fn a_watch_that_falls_behind_ends_with_an_event() {
 
 #[tokio::test]
 async fn invalid_event_ids_are_rejected() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     for id in ["x", "7@3f", "1.", ".1", "1.2.3", "-1", "+1", "18446744073709551615", "1.18446744073709551615"] {
-        let answer = node.ask_if(Method::GET, "/v1/watch", ("last-event-id", id), "").await;
-        assert_eq!(answer.status, StatusCode::BAD_REQUEST, "{id}");
+        let response = node.ask_if(Method::GET, "/v1/watch", ("last-event-id", id), "").await;
+        assert_eq!(response.status, StatusCode::BAD_REQUEST, "{id}");
     }
     let twice = [("last-event-id", "1"), ("last-event-id", "2")];
     node.ask_with(Method::GET, "/v1/watch", &twice, "").await.is_error(400, ErrorCode::BadInput);
@@ -222,21 +222,21 @@ async fn invalid_event_ids_are_rejected() {
 
 #[tokio::test]
 async fn the_number_of_watches_is_limited() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     let mut watches = Vec::new();
     for _ in 0..kv_core::watch::WATCHERS_MAX {
         watches.push(node.watch("?from_revision=1", None).await);
     }
-    let answer = node.get("/v1/watch?from_revision=1").await;
-    answer.is_error(429, ErrorCode::TooBusy);
-    assert_eq!(answer.header("retry-after"), "1");
+    let response = node.get("/v1/watch?from_revision=1").await;
+    response.is_error(429, ErrorCode::TooBusy);
+    assert_eq!(response.header("retry-after"), "1");
     watches.pop();
     node.watch("?from_revision=1", None).await;
 }
 
 #[tokio::test]
 async fn a_stopping_node_ends_its_watches() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     let mut events = node.watch("", None).await;
     events.starts_after().await;
     node.service.watch().stop();
@@ -249,7 +249,7 @@ async fn a_stopping_node_ends_its_watches() {
 
 #[tokio::test]
 async fn a_node_without_a_leader_starts_no_watch() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     for path in ["/v1/watch", "/v1/watch?from_revision=1"] {
         node.next_fails(Rejection::NoLeader);
         node.get(path).await.is_error(503, ErrorCode::NoLeader);
@@ -259,15 +259,15 @@ async fn a_node_without_a_leader_starts_no_watch() {
 /// A cluster that was restored from a backup has different changes at the same revisions.
 #[tokio::test]
 async fn an_event_id_of_another_cluster_is_rejected() {
-    let node = Node::with_history().await;
-    let answer = node.ask_if(Method::GET, "/v1/watch", ("last-event-id", "102@3f2a9c01"), "").await;
-    let error = answer.is_error(410, ErrorCode::OtherCluster);
+    let node = HttpFixture::with_history().await;
+    let response = node.ask_if(Method::GET, "/v1/watch", ("last-event-id", "102@3f2a9c01"), "").await;
+    let error = response.is_error(410, ErrorCode::OtherCluster);
     assert!(error.message.contains("another cluster") && error.message.contains("read the keys"), "{error:?}");
 }
 
 #[tokio::test]
 async fn a_quiet_watch_can_resume_after_its_changes_were_removed() {
-    let node = Node::new();
+    let node = HttpFixture::new();
     node.log.machine.lock().limit_change_log(8 << 20);
     let mut events = node.watch("?prefix=quiet&from_revision=1", None).await;
     let mut last = events.next().await.unwrap();

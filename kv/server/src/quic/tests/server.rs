@@ -119,7 +119,7 @@ async fn each_get_of_a_group_with_several_parts_receives_its_own_value() {
 }
 
 #[tokio::test]
-async fn a_write_that_was_applied_without_an_answer_is_not_applied_again() {
+async fn a_write_that_was_applied_without_a_response_is_not_applied_again() {
     let served = Served::start().await;
     let client = served.client(PATIENCE).await;
     client.put("k", "").await.unwrap();
@@ -141,7 +141,7 @@ async fn the_retry_of_a_write_that_has_reached_the_quota_gets_its_reply() {
 }
 
 #[tokio::test]
-async fn a_stopping_node_answers_writes_in_progress() {
+async fn a_stopping_node_completes_writes_in_progress() {
     let served = Served::start().await;
     let client = served.client(Duration::from_secs(2)).await;
     client.put("k", "").await.unwrap();

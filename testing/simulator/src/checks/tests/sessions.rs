@@ -75,7 +75,7 @@ impl Applied {
 fn a_duplicate_must_get_the_first_reply() {
     let mut applied = Applied::new();
     assert_eq!(applied.applies(10_000, append(1, 1), written(1)), Ok(vec![]));
-    let again = SessionNews::Answered { session: SESSION, number: 1 };
+    let again = SessionNews::Responded { session: SESSION, number: 1 };
     assert_eq!(applied.applies(10_000, append(1, 1), written(1)), Ok(vec![again]));
     applied.finds(10_000, append(1, 1), written(2), "but its first reply was");
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use consensus_api::{AppliedMembership, AppliedState, DuplicateFilter, Input, LogIndex};
 
-use super::{Node, Step};
+use super::{ModelNode, Step};
 use crate::model::{Bug, Checkable};
 
 /// Where a node's current process got its snapshot from.
@@ -18,7 +18,7 @@ pub(super) enum SnapshotSource {
     EarlierProcess,
 }
 
-impl<P: Checkable> Node<P> {
+impl<P: Checkable> ModelNode<P> {
     pub(crate) fn snapshot(&self) -> Arc<AppliedState> {
         self.snapshot.clone()
     }

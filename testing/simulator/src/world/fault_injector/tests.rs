@@ -214,16 +214,16 @@ fn without_a_leader_the_seed_picks_the_target() {
     assert_eq!(hit.len(), 3);
 }
 
-fn answered<P: Protocol>() {
+fn responded<P: Protocol>() {
     let mut world = cluster::<P>(3);
-    world.record_answers();
-    assert!(world.inject(&planned(1, Fault::Crash(Target::Leader, CrashPoint::AfterAnswer))).expect("no violation"));
+    world.record_responses();
+    assert!(world.inject(&planned(1, Fault::Crash(Target::Leader, CrashPoint::AfterResponse))).expect("no violation"));
     world.propose_together(ONE, vec![command("x"), command("y"), command("z")]).expect("no violation");
     pass(&mut world, 50);
     assert!(!world.is_up(ONE));
-    assert_eq!(world.take_answers().len(), 1, "it crashes after the first answer");
+    assert_eq!(world.take_responses().len(), 1, "it crashes after the first answer");
 }
-for_each_engine!(a_crashed_node_sends_no_more_responses, answered);
+for_each_engine!(a_crashed_node_sends_no_more_responses, responded);
 
 fn trimmed<P: Protocol>() {
     let mut world = cluster::<P>(3);

@@ -44,9 +44,9 @@ impl<P: MessageNames> Sim<P> {
     /// Requests the next step from the leader. Returns true if the configuration is in force.
     pub(crate) fn request_next_step(&mut self, voters: &[NodeId], learners: &[NodeId]) -> bool {
         let Some(leader) = self.world.leader() else { return false };
-        let present = self.membership(leader);
-        let target = self.world.members(present.version, voters.iter().copied(), learners.iter().copied());
-        match next_step(&present, &target) {
+        let current = self.membership(leader);
+        let target = self.world.members(current.version, voters.iter().copied(), learners.iter().copied());
+        match next_step(&current, &target) {
             None => self.world.is_membership_stable(),
             Some(step) => {
                 no_violation(self.world.change_membership(leader, step));

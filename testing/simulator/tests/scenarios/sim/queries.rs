@@ -3,7 +3,7 @@
 use consensus_api::engine::decode_ballot;
 use consensus_api::{Ballot, LogIndex, NodeId, Payload, Rejection, RequestId, Role};
 use simulator::trace::{Counts, Event};
-use simulator::world::Answer;
+use simulator::world::Response;
 
 use super::{MessageNames, Sim, matching, no_violation};
 
@@ -102,16 +102,16 @@ impl<P: MessageNames> Sim<P> {
     }
 
     /// All answers to a request so far.
-    pub(crate) fn answers(&mut self, id: RequestId) -> Vec<Answer> {
-        self.answers.extend(self.world.take_answers());
-        self.answers.iter().filter(|answer| answer.id() == id).cloned().collect()
+    pub(crate) fn responses(&mut self, id: RequestId) -> Vec<Response> {
+        self.responses.extend(self.world.take_responses());
+        self.responses.iter().filter(|response| response.id() == id).cloned().collect()
     }
 
     /// The value that a read returned. Panics unless it got exactly one answer.
     #[track_caller]
     pub(crate) fn read_value(&mut self, id: RequestId) -> Option<String> {
-        match self.answers(id).as_slice() {
-            [Answer::Read { found, .. }] => {
+        match self.responses(id).as_slice() {
+            [Response::Read { found, .. }] => {
                 found.as_ref().map(|item| String::from_utf8_lossy(&item.value.0).into_owned())
             }
             other => panic!("{id} has not got one answer: {other:?}"),

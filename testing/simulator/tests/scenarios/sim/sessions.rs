@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use consensus_api::{Data, NodeId, RequestId};
 use kv_machine::{Batch, Command, Expect, Reply, Request, SessionId, SessionTag};
-use simulator::world::Answer;
+use simulator::world::Response;
 
 use super::{MessageNames, Sim, encoded, no_violation};
 
@@ -45,8 +45,8 @@ impl<P: MessageNames> Sim<P> {
     /// The reply to a request. Panics unless there is exactly one.
     #[track_caller]
     pub(crate) fn reply(&mut self, id: RequestId) -> Reply {
-        let reply = match self.answers(id).as_slice() {
-            [Answer::Done { reply, .. }] => Reply::decode(reply).expect("is legible"),
+        let reply = match self.responses(id).as_slice() {
+            [Response::Done { reply, .. }] => Reply::decode(reply).expect("is legible"),
             other => panic!("{id} has not got one answer: {other:?}"),
         };
         if let Reply::SessionOpened { session, .. } = reply {

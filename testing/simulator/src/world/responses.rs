@@ -26,7 +26,7 @@ pub(crate) struct PendingRead {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum Response {
     Done {
         id: RequestId,
         reply: Bytes,
@@ -42,10 +42,10 @@ pub enum Answer {
     },
 }
 
-impl Answer {
+impl Response {
     pub fn id(&self) -> RequestId {
         match self {
-            Answer::Done { id, .. } | Answer::Rejected { id, .. } | Answer::Read { id, .. } => *id,
+            Response::Done { id, .. } | Response::Rejected { id, .. } | Response::Read { id, .. } => *id,
         }
     }
 }
@@ -56,7 +56,7 @@ impl<P: Protocol> World<P> {
         self.request_read(node, None, mode)
     }
 
-    /// Reads a key at a node. Returns `None` if the node is down or paused. The first [`Answer`] to the request counts.
+    /// Reads a key at a node. Returns `None` if the node is down or paused. The first [`Response`] to the request counts.
     pub fn read_key(&mut self, node: NodeId, key: Vec<u8>, mode: ReadMode) -> Result<Option<RequestId>, Violation> {
         self.request_read(node, Some((key, Api::Native)), mode)
     }
@@ -88,18 +88,18 @@ impl<P: Protocol> World<P> {
         found.map_err(|error| Violation::engine(node, error))
     }
 
-    pub fn record_answers(&mut self) {
-        self.answers = Some(Vec::new());
+    pub fn record_responses(&mut self) {
+        self.responses = Some(Vec::new());
     }
 
     /// Takes the responses collected since the last call.
-    pub fn take_answers(&mut self) -> Vec<Answer> {
-        self.answers.as_mut().map(std::mem::take).unwrap_or_default()
+    pub fn take_responses(&mut self) -> Vec<Response> {
+        self.responses.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
-    pub(crate) fn answer(&mut self, answer: Answer) {
-        if let Some(answers) = &mut self.answers {
-            answers.push(answer);
+    pub(crate) fn respond(&mut self, response: Response) {
+        if let Some(responses) = &mut self.responses {
+            responses.push(response);
         }
     }
 
@@ -125,7 +125,7 @@ impl<P: Protocol> World<P> {
                     self.peek_mvcc(node, key)?
                 }
             };
-            self.answer(Answer::Read { id, found });
+            self.respond(Response::Read { id, found });
         }
         Ok(())
     }
