@@ -70,8 +70,10 @@ SELECT = $(if $(NEXTEST),--run-ignored all -E "all() $$(printf ' - test(%s)' $(2
 THREADS = $(shell echo $$((2 * $$(getconf _NPROCESSORS_ONLN))))
 
 # What `make check` tests: the protocols, the driver, the state machine, the service core and the simulator. None needs RocksDB.
-PURE = consensus-api engine-core engine-raft engine-multipaxos engine-quepaxa engine-fixed replica memory \
-	kv-api kv-machine kv-core testkit linearizability simulator
+PURE = $(addprefix quorate-,consensus-api engine-core engine-raft engine-multipaxos engine-quepaxa replica memory testkit) \
+	engine-fixed kv-api kv-machine kv-core linearizability simulator
+# The packages of the library.
+LIBRARY = quorate $(filter quorate-%,$(PURE)) quorate-storage-rocks quorate-transport-quic
 
 .PHONY: help demo diagram cluster test test-long check build lint advisories mutants bench compare compare-etcd sim soak soak-long overload schemathesis switch deps
 
@@ -89,7 +91,7 @@ help:
 	@echo "make test-variation   test, draw and compare a variation of Raft in a crate outside the repository"
 	@echo "make deb       a Debian package in target/debian; needs cargo-deb"
 	@echo "make mutants   known bugs in a copy of the source, each of which must be found"
-	@echo "make lint      format, clippy, rustdoc, licences of dependencies, links and words of the documentation"
+	@echo "make lint      format, clippy, rustdoc, licences, the library's packages, links and words of the documentation"
 	@echo "make advisories   known vulnerabilities of dependencies; needs the network"
 	@echo "make build     release build of every program"
 	@echo "make sim [SEEDS=5000]   every engine, and switches between them, through random faults"
@@ -194,6 +196,7 @@ lint: deps
 	$(CARGO) fmt --all --check
 	$(CARGO) fetch --locked --quiet
 	scripts/cargo-deny --offline check licenses bans sources
+	$(CARGO) package --quiet --no-verify --allow-dirty --no-metadata $(LIBRARY:%=--package %)
 	$(CARGO) clippy --release --workspace --all-targets -- --deny warnings
 	RUSTDOCFLAGS='--deny warnings' $(CARGO) doc --release --workspace --lib --examples --no-deps
 

@@ -7,7 +7,7 @@
 //!   kv-service repl | bench | lock | session
 //!   kv-service user | auth | cert
 //!   kv-service import | export                 from and to etcd       → kv-cli
-//!   kv-service relay                           network faults         → udp-fault-proxy
+//!   kv-service relay                           network faults         → kv-relay
 //!   kv-service snapshot | inspect | recover    backups, directories   → commands
 //!   kv-service verify                          a running node's data  → commands
 //!   kv-service completions | man               for shells, for man    → here
@@ -41,7 +41,7 @@ use kv_cli::repl;
 use kv_cli::stop;
 use kv_cli::usage::one_line;
 use tokio::runtime::Builder;
-use udp_fault_proxy::cli::ControlCommand;
+use kv_relay::cli::ControlCommand;
 
 use crate::cluster::{self, ClusterArgs};
 #[cfg(not(feature = "rocksdb"))]
@@ -244,7 +244,7 @@ fn execute(matches: &ArgMatches) -> Result<ExitCode, ServiceError> {
         Some(Command::User(arguments)) => block_on(Builder::new_current_thread(), users::user(arguments)),
         Some(Command::Auth(arguments)) => block_on(Builder::new_current_thread(), users::auth(arguments)),
         Some(Command::Relay(command)) => {
-            block_on(Builder::new_current_thread(), udp_fault_proxy::cli::control(command))
+            block_on(Builder::new_current_thread(), kv_relay::cli::control(command))
         }
         #[cfg(feature = "rocksdb")]
         Some(Command::Snapshot(command)) => block_on(Builder::new_current_thread(), snapshot::run(command)),

@@ -94,7 +94,7 @@ pub enum ServiceError {
     Tls(#[from] kv_client::TlsError),
     /// The relay of a local cluster cannot be started or controlled.
     #[error(transparent)]
-    Relay(#[from] udp_fault_proxy::RelayError),
+    Relay(#[from] kv_relay::RelayError),
 }
 
 impl ServiceError {

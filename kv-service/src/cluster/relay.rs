@@ -9,7 +9,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use udp_fault_proxy::{LinkName, Relay, RelayConfig, RouteConfig};
+use kv_relay::{LinkName, Relay, RelayConfig, RouteConfig};
 
 use super::ClusterArgs;
 use super::nodes::{NodePlan, relay_control, relay_port};

@@ -16,7 +16,7 @@ use std::time::{Duration, SystemTime};
 use kv_cli::stop::{Stop, hang_ups};
 use tokio::signal::unix::Signal;
 use tokio::time::{Instant, sleep, sleep_until};
-use udp_fault_proxy::duration;
+use kv_relay::duration;
 
 use super::backup_retention::Retention;
 use crate::error::ServiceError;

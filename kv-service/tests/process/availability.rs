@@ -2,7 +2,7 @@
 //! depend little on the machine's load.
 
 use kv_client::protocol::StatusReply;
-use udp_fault_proxy::{Change, LinkName, LinkPattern};
+use kv_relay::{Change, LinkName, LinkPattern};
 
 use crate::harness::{Cluster, QUICK_ELECTIONS};
 use crate::links::{change_links, start_behind_relay};

@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use kv_client::{Client, KeyRange, Operation, Txn};
 use local_cluster::FailureKind::{Denied, NoSpace, TooLarge, Unknown};
 use local_cluster::{Access, Api, ApiClient, ApiWatch, Event, Failure, FailureKind, Write};
-use udp_fault_proxy::{Change, LinkPattern};
+use kv_relay::{Change, LinkPattern};
 
 use crate::etcd::PATIENT;
 use crate::harness::{Cluster, TIMEOUT, wait_for};

@@ -6,7 +6,7 @@ use std::time::SystemTime;
 
 use kv_client::{Client, ClientTls, HttpClient, HttpError, TlsFiles, WriteOptions};
 use transport_quic::{Authority, CertificateInfo, NodeTls};
-use udp_fault_proxy::{Change, LinkPattern};
+use kv_relay::{Change, LinkPattern};
 
 use crate::cli::{Ended, program, run};
 use crate::harness::{Cluster, TIMEOUT, wait_for};

@@ -69,16 +69,16 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
     ),
     (
         "kv-cli",
-        &["consensus-api", "etcd-proto", "kv-api", "kv-client", "linearizability", "transport-quic", "udp-fault-proxy"],
+        &["consensus-api", "etcd-proto", "kv-api", "kv-client", "linearizability", "transport-quic", "kv-relay"],
         &["rocksdb", "axum", "kv-core", "kv-machine"],
     ),
-    ("udp-fault-proxy", &[], &["rocksdb", "quinn"]),
+    ("kv-relay", &[], &["rocksdb", "quinn"]),
     ("power-loss", &[], &["tokio", "rocksdb", "quinn"]),
     ("linearizability", &["consensus-api"], &["tokio", "rocksdb", "quinn"]),
     // It knows the service only as a program. `power-loss` would replace `write` and `fsync` in the benchmarks.
     (
         "local-cluster",
-        &["consensus-api", "etcd-proto", "kv-api", "kv-client", "linearizability", "udp-fault-proxy"],
+        &["consensus-api", "etcd-proto", "kv-api", "kv-client", "linearizability", "kv-relay"],
         &["rocksdb", "kv-service", "kv-machine", "etcd-api", "power-loss"],
     ),
     ("measurements", &[], &["tokio", "rocksdb", "quinn"]),
@@ -93,7 +93,7 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
             "local-cluster",
             "measurements",
             "power-loss",
-            "udp-fault-proxy",
+            "kv-relay",
         ],
         &["rocksdb", "kv-service", "kv-cli", "kv-machine"],
     ),
@@ -130,7 +130,7 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
             "kv-server",
             "etcd-api",
             "etcd-proto",
-            "udp-fault-proxy",
+            "kv-relay",
             "power-loss",
             "linearizability",
             "local-cluster",
@@ -143,6 +143,11 @@ const FOR_ALL_TESTS: [&str; 2] = ["engine-core", "testkit"];
 /// May depend on every crate.
 const UNRESTRICTED: [&str; 5] = ["benches", "criterion-benches", "fuzz-targets", "kv-engines", "soak"];
 
+/// Returns the name of a package without the prefix that the library's packages have.
+fn short(package: &str) -> &str {
+    package.strip_prefix("quorate-").unwrap_or(package)
+}
+
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_path_buf()
 }
@@ -151,7 +156,7 @@ fn root() -> PathBuf {
 fn crates_have_only_the_allowed_dependencies() {
     let metadata = MetadataCommand::new().manifest_path(root().join("Cargo.toml")).exec().unwrap();
     let ours: BTreeMap<&str, &Package> =
-        metadata.workspace_packages().into_iter().map(|package| (package.name.as_str(), package)).collect();
+        metadata.workspace_packages().into_iter().map(|package| (short(&package.name), package)).collect();
     let known = CRATES.iter().map(|(name, ..)| *name).chain(UNRESTRICTED);
     assert_eq!(
         ours.keys().copied().collect::<BTreeSet<_>>(),
@@ -160,11 +165,11 @@ fn crates_have_only_the_allowed_dependencies() {
     );
     for (name, allowed, forbidden) in CRATES {
         for dependency in &ours[name].dependencies {
-            let is_allowed = !ours.contains_key(dependency.name.as_str())
+            let is_allowed = !ours.contains_key(short(&dependency.name))
                 || (dependency.kind == DependencyKind::Development
-                    && FOR_ALL_TESTS.contains(&dependency.name.as_str()))
-                || dependency.name == *name
-                || allowed.contains(&dependency.name.as_str());
+                    && FOR_ALL_TESTS.contains(&short(&dependency.name)))
+                || short(&dependency.name) == *name
+                || allowed.contains(&short(&dependency.name));
             assert!(is_allowed, "{name} must not depend on {}", dependency.name);
         }
         let linked = linked_crates(&metadata, ours[name]);
@@ -187,7 +192,7 @@ fn linked_crates<'a>(metadata: &'a Metadata, package: &'a Package) -> BTreeSet<&
                 .extend(nodes[id].deps.iter().filter(|dependency| is_linked(&dependency.dep_kinds)).map(|it| &it.pkg));
         }
     }
-    seen.into_iter().map(|id| metadata[id].name.as_str()).collect()
+    seen.into_iter().map(|id| short(&metadata[id].name)).collect()
 }
 
 /// Asserts that no source file of these crates has any of these words, except in tests.

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use consensus_api::random::SeededRandom;
 use linearizability::Outcome;
-use udp_fault_proxy::{Change, LinkPattern};
+use kv_relay::{Change, LinkPattern};
 
 use crate::harness::{Cluster, QUICK_ELECTIONS};
 use crate::history_clients::{HistoryClients, check_history, choose_victim, count};

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use kv_client::protocol::{RoleReply, StatusReply};
-use udp_fault_proxy::{Change, LinkPattern, LinkReport, Share};
+use kv_relay::{Change, LinkPattern, LinkReport, Share};
 
 use crate::harness::{Cluster, QUICK_ELECTIONS};
 use crate::metrics::samples;

@@ -6,7 +6,7 @@ use consensus_api::random::SeededRandom;
 use kv_client::protocol::StatusReply;
 use linearizability::Outcome;
 use power_loss::UnsyncedData;
-use udp_fault_proxy::{Change, LinkPattern};
+use kv_relay::{Change, LinkPattern};
 
 use crate::harness::{Cluster, QUICK_ELECTIONS};
 use crate::history_clients::{HistoryClients, check_history, choose_victim, count};

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use kv_client::http::WatchRequest;
 use kv_client::{Change, HttpClient};
-use udp_fault_proxy::{Change as LinkChange, LinkPattern};
+use kv_relay::{Change as LinkChange, LinkPattern};
 
 use crate::harness::{Cluster, QUICK_ELECTIONS, TIMEOUT};
 use crate::links::{change_links, start_behind_relay};

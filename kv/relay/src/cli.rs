@@ -16,7 +16,7 @@ use crate::report::LinkReport;
 
 /// A UDP relay that injects faults: delay, loss, duplication, reordering and partitions, for each directed link.
 #[derive(Debug, Parser)]
-#[command(name = "udp-fault-proxy", version, disable_help_subcommand = true)]
+#[command(name = "kv-relay", version, disable_help_subcommand = true)]
 pub struct Cli {
     #[command(subcommand)]
     pub command: Command,
@@ -155,7 +155,7 @@ async fn run(arguments: &RunArgs) -> Result<(), RelayError> {
         text += "\n";
     }
     text += &format!(
-        "\nseed {}; to inject faults: udp-fault-proxy set --control {} --link 1:2 --delay-ms 20 --loss 5%\n",
+        "\nseed {}; to inject faults: kv-relay set --control {} --link 1:2 --delay-ms 20 --loss 5%\n",
         config.seed,
         relay.control()
     );
@@ -210,7 +210,7 @@ mod tests {
     use super::*;
 
     fn run_arguments(line: &[&str]) -> RunArgs {
-        match Cli::try_parse_from(["udp-fault-proxy", "run"].iter().chain(line)).unwrap().command {
+        match Cli::try_parse_from(["kv-relay", "run"].iter().chain(line)).unwrap().command {
             Command::Run(arguments) => arguments,
             other => panic!("not run: {other:?}"),
         }
@@ -243,7 +243,7 @@ mod tests {
 
     #[test]
     fn set_selects_links_and_changes_their_faults() {
-        let line = ["udp-fault-proxy", "set", "--link", "1:2", "--link", "2:all", "--delay-ms", "20", "--loss", "5%"];
+        let line = ["kv-relay", "set", "--link", "1:2", "--link", "2:all", "--delay-ms", "20", "--loss", "5%"];
         let Command::Control(ControlCommand::Set(arguments)) = Cli::try_parse_from(line).unwrap().command else {
             panic!("not set")
         };
@@ -251,7 +251,7 @@ mod tests {
         assert_eq!(arguments.change.delay_us, Some(20_000));
         assert_eq!(arguments.change.loss.unwrap().permille(), 50);
         assert_eq!(arguments.change.jitter_us, None);
-        let short_delay = ["udp-fault-proxy", "set", "--delay-ms", "0.25", "--jitter-ms", "0.05"];
+        let short_delay = ["kv-relay", "set", "--delay-ms", "0.25", "--jitter-ms", "0.05"];
         let Command::Control(ControlCommand::Set(arguments)) = Cli::try_parse_from(short_delay).unwrap().command else {
             panic!("not set")
         };

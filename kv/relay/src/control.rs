@@ -110,7 +110,7 @@ async fn serve_connection(stream: TcpStream, links: &Links) -> io::Result<()> {
             Ok(request) => write_line(stream.get_mut(), &execute(request, links)).await?,
             // Close the connection. Otherwise a web page could hide a request in the body of an HTTP request.
             Err(error) => {
-                let response = Response::Error(format!("invalid request: {error}; see 'udp-fault-proxy --help'"));
+                let response = Response::Error(format!("invalid request: {error}; see 'kv-relay --help'"));
                 return write_line(stream.get_mut(), &response).await;
             }
         }

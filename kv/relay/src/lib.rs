@@ -24,9 +24,9 @@
 //! packets are dropped and counted.
 //!
 //! ```no_run
-//! use udp_fault_proxy::{Change, LinkName, LinkPattern, Relay, RelayConfig, RouteConfig, Share};
+//! use kv_relay::{Change, LinkName, LinkPattern, Relay, RelayConfig, RouteConfig, Share};
 //!
-//! # async fn example() -> Result<(), udp_fault_proxy::RelayError> {
+//! # async fn example() -> Result<(), kv_relay::RelayError> {
 //! let local = |port: u16| std::net::SocketAddr::from(([127, 0, 0, 1], port));
 //! let route = RouteConfig { link: LinkName::new(1, 2), listen: local(7112), target: local(7002) };
 //! let relay = Relay::start(RelayConfig { seed: 1, control: local(0), routes: vec![route] }).await?;

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
-use udp_fault_proxy::control::{self, Request};
-use udp_fault_proxy::{Change, LinkName, LinkPattern, LinkReport, Relay, RelayConfig, RelayError, RouteConfig, Share};
+use kv_relay::control::{self, Request};
+use kv_relay::{Change, LinkName, LinkPattern, LinkReport, Relay, RelayConfig, RelayError, RouteConfig, Share};
 
 /// The time limit for every packet.
 const TIMEOUT: Duration = Duration::from_secs(10);

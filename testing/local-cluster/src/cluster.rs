@@ -9,7 +9,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 
 use kv_client::{Client, ClientBuilder};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
-use udp_fault_proxy::{LinkName, Links, Relay, RelayConfig, RouteConfig};
+use kv_relay::{LinkName, Links, Relay, RelayConfig, RouteConfig};
 
 use crate::error::ClusterError;
 use crate::node::LocalNode;

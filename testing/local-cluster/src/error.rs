@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use kv_client::{ClientError, HttpError};
-use udp_fault_proxy::RelayError;
+use kv_relay::RelayError;
 
 /// The reason why a cluster could not be started, changed or observed.
 #[derive(Debug, thiserror::Error)]

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use kv_client::protocol::RoleReply;
 use power_loss::UnsyncedData;
 use rustix::process::Signal;
-use udp_fault_proxy::{Change, LinkPattern};
+use kv_relay::{Change, LinkPattern};
 
 use crate::BoxError;
 use crate::cluster::{Cluster, PERMANENT, clock_beside};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use std::{fmt, iter};
 
 use consensus_api::random::SeededRandom;
-use udp_fault_proxy::{Change, Share};
+use kv_relay::{Change, Share};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fault {

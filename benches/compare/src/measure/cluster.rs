@@ -9,7 +9,7 @@ use local_cluster::loopback;
 use measurements::BoxError;
 use power_loss::Disk;
 use tempfile::TempDir;
-use udp_fault_proxy::{Change, LinkName, Relay, RelayConfig, RouteConfig};
+use kv_relay::{Change, LinkName, Relay, RelayConfig, RouteConfig};
 
 use crate::hosts::{Host, Hosts, Request, Signal};
 use crate::plan::{Case, Event, Subject};

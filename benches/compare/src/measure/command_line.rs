@@ -2,7 +2,7 @@
 
 use measurements::BoxError;
 use power_loss::library_beside;
-use udp_fault_proxy::LinkName;
+use kv_relay::LinkName;
 
 use super::cluster::{Cluster, NodeProcess, Setup};
 use crate::hosts::Start;

@@ -8,7 +8,7 @@ use measurements::BoxError;
 use serde::de::IgnoredAny;
 use serde_json::json;
 use tokio::time::{interval, sleep, sleep_until};
-use udp_fault_proxy::Change;
+use kv_relay::Change;
 
 use super::cluster::Cluster;
 use crate::hosts::Signal;

@@ -16,7 +16,7 @@ use serde_json::json;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
-use udp_fault_proxy::{LinkName, LinkPattern};
+use kv_relay::{LinkName, LinkPattern};
 
 use super::Violation;
 use super::cluster::Cluster;

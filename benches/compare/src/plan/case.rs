@@ -5,7 +5,7 @@ use std::fmt;
 
 use kv_client::protocol::OptionValueReply;
 use serde::{Deserialize, Serialize};
-use udp_fault_proxy::Change;
+use kv_relay::Change;
 
 use super::{Kubernetes, Ranges, Subject};
 use crate::figure::Figure;

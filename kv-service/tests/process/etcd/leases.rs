@@ -8,7 +8,7 @@ use etcd_proto::lock::{LockRequest, UnlockRequest};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tonic::Status;
-use udp_fault_proxy::{Change, LinkPattern};
+use kv_relay::{Change, LinkPattern};
 
 use super::{Endpoint, PATIENT, base64};
 use crate::cli::Running;

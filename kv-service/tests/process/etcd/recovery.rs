@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tonic::Status;
-use udp_fault_proxy::{Change, LinkPattern};
+use kv_relay::{Change, LinkPattern};
 
 use super::leases::{LONG_S, attach, grant, lock, remaining_s, try_lock, wait_for_key};
 use super::watch::Watch;

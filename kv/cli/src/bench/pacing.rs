@@ -21,7 +21,7 @@ use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand_distr::Exp1;
 use tokio::sync::Mutex;
-use udp_fault_proxy::Timer;
+use kv_relay::Timer;
 
 /// An operation that was due within the measured time may start this long after it. The generator is always slightly
 /// late, and would otherwise report the last operations of a healthy cluster as not started.

@@ -8,7 +8,7 @@ use clap::ValueEnum;
 use clap::builder::TypedValueParser;
 use kv_api::EngineCatalog;
 use kv_client::protocol::Consistency;
-use udp_fault_proxy::duration;
+use kv_relay::duration;
 
 pub(crate) const MILLISECOND: Duration = Duration::from_millis(1);
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
