@@ -1,5 +1,5 @@
-# What a person types; `make help` lists it. Everything but the demo and the diagram is built in the release profile, so that RocksDB
-# is compiled once and what is tested is what ships.
+# What a person types; `make help` lists it. Everything but the demo, the diagram and the package is built in the release profile,
+# so that RocksDB is compiled once. CONTRIBUTING.md says how that differs from the profile `dist`.
 
 ENGINE ?= raft
 NODES ?= 3
@@ -33,6 +33,8 @@ PLAN ?= benches/experiments/0-quick.toml
 HOSTS ?=
 AGAINST ?=
 FLAGS ?=
+# Published figures use `dist`.
+PROFILE ?= release
 
 # The only steps that `make test-kubernetes` runs, separated by spaces; by default it runs all.
 STEPS ?=
@@ -102,7 +104,7 @@ help:
 	@echo "make overload  latency beside 5,000 idle connections, slow clients, garbage and hostile users"
 	@echo "make switch    puts per second and latency while a cluster switches its engine, and back"
 	@echo "make bench [QUICK=1] [FILTER=regex] [BASELINE=raft]   criterion benches of every engine, with a table of ratios"
-	@echo "make compare [PLAN=FILE|all] [HOSTS=FILE] [AGAINST=URL-or-FILE] [FLAGS=--fresh]   the engines side by side, with a report"
+	@echo "make compare [PLAN=FILE|all] [HOSTS=FILE] [AGAINST=URL-or-FILE] [FLAGS=--fresh] [PROFILE=dist]   the engines side by side, with a report"
 	@echo "make compare-etcd [HOSTS=FILE]   fetch etcd 3.5, and compare the engines with it"
 
 deps:
@@ -186,7 +188,7 @@ test-variation: deps
 
 deb: deps
 	@$(CARGO) deb --version >/dev/null 2>&1 || { echo "cargo-deb is not installed; run: cargo install cargo-deb" >&2; exit 1; }
-	$(BUILD) --bin kv-service
+	$(CARGO) build --profile dist --locked --package kv-service --bin kv-service
 	scripts/build-deb
 
 lint: deps
@@ -218,8 +220,8 @@ bench: deps
 compare: deps
 	$(if $(filter all,$(PLAN))$(findstring -etcd-,$(PLAN))$(findstring kubernetes,$(PLAN)),scripts/get-etcd)
 	$(if $(filter all,$(PLAN))$(findstring kubernetes,$(PLAN)),scripts/get-kubernetes)
-	$(BUILD) --bin kv-engines --bin compare
-	target/release/compare $(addprefix --plan ,$(patsubst all,benches/experiments,$(PLAN))) $(HOSTS:%=--hosts '%') $(AGAINST:%=--against '%') $(FLAGS)
+	$(CARGO) build --profile $(PROFILE) --workspace --examples --bin kv-engines --bin compare
+	target/$(PROFILE)/compare $(addprefix --plan ,$(patsubst all,benches/experiments,$(PLAN))) $(HOSTS:%=--hosts '%') $(AGAINST:%=--against '%') $(FLAGS)
 
 compare-etcd: PLAN = $(wildcard benches/experiments/*-etcd-*.toml)
 compare-etcd: compare

@@ -40,8 +40,8 @@ use kv_cli::migration::import::{self, ImportArgs};
 use kv_cli::repl;
 use kv_cli::stop;
 use kv_cli::usage::one_line;
-use tokio::runtime::Builder;
 use kv_relay::cli::ControlCommand;
+use tokio::runtime::Builder;
 
 use crate::cluster::{self, ClusterArgs};
 #[cfg(not(feature = "rocksdb"))]
@@ -156,8 +156,8 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 /// that a new commit does not recompile this library.
 pub fn run_with_commit(commit: &str, arguments: Vec<OsString>) -> ExitCode {
     let version: &'static str = match commit {
-        "" => env!("CARGO_PKG_VERSION"),
-        commit => format!("{} ({commit})", env!("CARGO_PKG_VERSION")).leak(),
+        "" => concat!(env!("CARGO_PKG_VERSION"), ", ", env!("BUILD_DESCRIPTION")),
+        commit => format!("{} ({commit}), {}", env!("CARGO_PKG_VERSION"), env!("BUILD_DESCRIPTION")).leak(),
     };
     let mut program = parser().version(version);
     let words = spellings::normalize(&program, &arguments);
@@ -243,9 +243,7 @@ fn execute(matches: &ArgMatches) -> Result<ExitCode, ServiceError> {
         Some(Command::Session(command)) => block_on(Builder::new_current_thread(), session::run(command)),
         Some(Command::User(arguments)) => block_on(Builder::new_current_thread(), users::user(arguments)),
         Some(Command::Auth(arguments)) => block_on(Builder::new_current_thread(), users::auth(arguments)),
-        Some(Command::Relay(command)) => {
-            block_on(Builder::new_current_thread(), kv_relay::cli::control(command))
-        }
+        Some(Command::Relay(command)) => block_on(Builder::new_current_thread(), kv_relay::cli::control(command)),
         #[cfg(feature = "rocksdb")]
         Some(Command::Snapshot(command)) => block_on(Builder::new_current_thread(), snapshot::run(command)),
         #[cfg(feature = "rocksdb")]

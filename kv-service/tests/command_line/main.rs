@@ -192,7 +192,8 @@ fn the_version_names_the_commit_if_there_is_one() {
     let git = Command::new("git").args(["log", "-100", "--abbrev=12", "--format=%h"]).output();
     let recent = git.map(|output| String::from_utf8(output.stdout).unwrap()).unwrap_or_default();
     let mut commits = option_env!("QUORATE_BUILD_COMMIT").unwrap_or(recent.trim()).split('\n');
-    let line = |commit| format!("kv-service {} ({commit})\n", env!("CARGO_PKG_VERSION")).replace(" ()", "");
+    let line =
+        |commit| format!("kv-service {} ({commit}), development build\n", env!("CARGO_PKG_VERSION")).replace(" ()", "");
     let version = succeeds(&mut kv_service(&std::env::temp_dir(), "--version")).0;
     assert!(commits.any(|commit| line(commit) == version), "{version}");
 }
