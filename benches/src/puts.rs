@@ -5,8 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use consensus_api::random::SeededRandom;
-use consensus_api::{Data, ReplicatedLog};
+use consensus_api::{Data, ReplicatedLog, SeededRandom};
 use hdrhistogram::Histogram;
 use kv_api::{Command, Expect};
 use tokio::task::JoinSet;

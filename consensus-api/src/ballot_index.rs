@@ -1,12 +1,4 @@
 //! The ballot of every entry in the log, held in memory as ranges.
-//!
-//! ```text
-//!   index   1  2  3  4  5  6  7  8  9
-//!   ballot  1  1  1  4  4  ·  ·  6  6     ranges: 1–3 at 1, 4–5 at 4, 8–9 at 6
-//! ```
-//!
-//! A leader's entries share its ballot, so a log of millions of entries has a handful of ranges. Raft looks up terms
-//! here and backs off by whole terms; Multi-Paxos looks up which slots it has accepted.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,6 +6,14 @@ use crate::entries::Entries;
 use crate::ids::{Ballot, LogId, LogIndex};
 
 /// Maps indexes to ballots. Stores maximal ranges of equal ballots.
+///
+/// ```text
+///   index   1  2  3  4  5  6  7  8  9
+///   ballot  1  1  1  4  4  ·  ·  6  6     ranges: 1–3 at 1, 4–5 at 4, 8–9 at 6
+/// ```
+///
+/// A leader's entries share its ballot, so a log of millions of entries has a handful of ranges. Raft looks up terms
+/// here and backs off by whole terms; Multi-Paxos looks up which slots it has accepted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct BallotIndex {
     // In order. Ranges do not overlap, and adjacent ranges differ in ballot.

@@ -45,6 +45,7 @@ thread_local! {
 
 /// The reason why a value cannot be encoded or decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum CodecError {
     /// Another version of the program wrote the value.
     #[error("encoding version {found}, but this build reads version {VERSION}; run the same build on every node")]

@@ -1,23 +1,4 @@
 //! Consensus engines: pure state machines that turn inputs into effects.
-//!
-//! ```text
-//!   Tick · Message · Propose · Read · Persisted · Applied · EntriesRead · …
-//!                               │ step, once per input
-//!                               ▼
-//!                          ┌─────────┐
-//!                          │ Engine  │   no clock, no disk, no network, no randomness but its seed
-//!                          └─────────┘
-//!                               │ take_effects, once per batch of inputs
-//!                               ▼
-//!   one write · messages, each with the write it waits for · committed entries · reads · rejections · …
-//! ```
-//!
-//! A driver steps the engine through all waiting inputs before it takes the effects. Batches therefore form naturally
-//! while the disk is busy, and an idle system responds immediately.
-//!
-//! **The durability rule.** [`Outgoing::after`] names the write that must be durable before a message may be sent. A
-//! vote, a promise or an acknowledgement waits for the write that holds it. A leader sends new entries in parallel with
-//! its own disk write (Raft thesis §10.2.1), but counts its own copy only after [`Input::Persisted`].
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -30,7 +11,6 @@ use serde::{Deserialize, Serialize};
 use crate::engine_info::EngineSet;
 use crate::entry::{Data, SharedEntry};
 use crate::error::EngineError;
-pub use crate::hard_state::{decode_ballot, encode_ballot};
 use crate::hedged::DuplicateFilter;
 use crate::ids::{Ballot, EngineName, LogId, LogIndex, LogReadId, NodeId, RequestId, StoreId, WriteId};
 use crate::limits::Limits;
@@ -52,6 +32,25 @@ use crate::write_quorum::WriteQuorum;
 ///
 /// To add a protocol, implement [`Protocol`](crate::Protocol) instead: `engine_core::ProtocolEngine` turns
 /// it into an engine.
+///
+/// ```text
+///   Tick · Message · Propose · Read · Persisted · Applied · EntriesRead · …
+///                               │ step, once per input
+///                               ▼
+///                          ┌─────────┐
+///                          │ Engine  │   no clock, no disk, no network, no randomness but its seed
+///                          └─────────┘
+///                               │ take_effects, once per batch of inputs
+///                               ▼
+///   one write · messages, each with the write it waits for · committed entries · reads · rejections · …
+/// ```
+///
+/// A driver steps the engine through all waiting inputs before it takes the effects. Batches therefore form naturally
+/// while the disk is busy, and an idle system responds immediately.
+///
+/// **The durability rule.** [`Outgoing::after`] names the write that must be durable before a message may be sent. A
+/// vote, a promise or an acknowledgement waits for the write that holds it. A leader sends new entries in parallel with
+/// its own disk write (Raft thesis §10.2.1), but counts its own copy only after [`Input::Persisted`].
 pub trait Engine: Debug + Send + Sized + 'static {
     /// The type of the messages between nodes.
     type Message: Serialize + DeserializeOwned + PartialEq + Debug + Send + 'static;
@@ -267,7 +266,7 @@ pub struct Effects<M> {
     pub write: Option<Write>,
     /// Messages to send, in order for each peer and lane.
     pub messages: Vec<Outgoing<M>>,
-    /// The next entries to apply, in order and without gaps. A second copy of a [hedged](crate::hedged) command is
+    /// The next entries to apply, in order and without gaps. A second copy of a [hedged](crate::DuplicateFilter) command is
     /// replaced by a no-op.
     pub committed: Vec<Record>,
     /// Reads whose index is known.
@@ -357,6 +356,7 @@ pub struct Rejected {
 
 /// The reason why a request was not applied.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
+#[non_exhaustive]
 pub enum Rejection {
     /// This node knows of no leader.
     #[error("no leader is known; check that a quorum of the nodes runs, then retry")]

@@ -90,7 +90,7 @@ impl Entries {
 
     /// Returns the sum of the [sizes](crate::Entry::size_bytes) of the entries.
     pub fn size_bytes(&self) -> usize {
-        crate::entry::size_bytes(&self.plain) + self.held_records().iter().map(Record::size_bytes).sum::<usize>()
+        crate::entry::total_size_bytes(&self.plain) + self.held_records().iter().map(Record::size_bytes).sum::<usize>()
     }
 }
 

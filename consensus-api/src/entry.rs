@@ -33,7 +33,7 @@ pub struct Entry {
 pub type SharedEntry = Arc<Entry>;
 
 /// Returns the total [size](Entry::size_bytes) of the entries, as counted against byte limits.
-pub fn size_bytes(entries: &[SharedEntry]) -> usize {
+pub fn total_size_bytes(entries: &[SharedEntry]) -> usize {
     entries.iter().map(|entry| entry.size_bytes()).sum()
 }
 
@@ -73,7 +73,7 @@ pub enum Payload {
         position: u8,
     },
     /// A client's command, which its origin may propose several times. Only its first copy takes effect
-    /// ([`crate::hedged`]).
+    /// ([`crate::DuplicateFilter`]).
     Hedged {
         /// The client's request.
         id: RequestId,

@@ -10,6 +10,7 @@ pub const REPLACE_NODE: &str = "remove this node from the cluster, then join und
 
 /// The reason why an engine cannot start.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum EngineError {
     /// The engine cannot have written this hard state.
     #[error("invalid hard state: {reason}; {}", REPLACE_NODE)]

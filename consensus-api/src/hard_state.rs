@@ -1,10 +1,4 @@
 //! The hard state: what a node must store durably before it responds.
-//!
-//! ```text
-//!   ┌───────┬──────┬─────────────────┐
-//!   │ round │ node │ lease grant, µs │   u64 LE each; the third is omitted if zero
-//!   └───────┴──────┴─────────────────┘
-//! ```
 
 use std::time::Duration;
 
@@ -14,6 +8,12 @@ use crate::error::EngineError;
 use crate::ids::{Ballot, NodeId};
 
 /// The state that a node must store durably before it responds.
+///
+/// ```text
+///   ┌───────┬──────┬─────────────────┐
+///   │ round │ node │ lease grant, µs │   u64 LE each; the third is omitted if zero
+///   └───────┴──────┴─────────────────┘
+/// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct HardState {
     /// The promised ballot in Paxos; the term and the vote in Raft.

@@ -1,17 +1,4 @@
 //! Commands that may be committed several times, and the filter that lets only the first copy take effect.
-//!
-//! ```text
-//!   log      … │ 2/a #7 │ 3/b #4 │ 2/a #9 │ 2/a #7 │ 2/a #8 │ …      origin/boot #number
-//!   applied  … │ yes    │ yes    │ yes    │ no-op  │ yes    │ …
-//! ```
-//!
-//! A node that sends a command to a new leader, or proposes it itself, cannot prevent that an earlier attempt succeeds
-//! too. So each process numbers its commands, and each command names the lowest number for which the process still
-//! waits. The filter needs to remember only the numbers from there on (Raft thesis §6.3). It is replicated state:
-//! snapshots contain it.
-//!
-//! Boot ids have no order, so the filter cannot tell which processes have exited. It remembers the processes that wrote
-//! last, and refuses every command that is old enough to have taken effect in the part of the log that it has forgotten.
 
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +10,19 @@ use crate::membership::MEMBERS_MAX;
 pub const PROCESSES_MAX: usize = 2 * MEMBERS_MAX;
 
 /// The hedged commands that have taken effect.
+///
+/// ```text
+///   log      … │ 2/a #7 │ 3/b #4 │ 2/a #9 │ 2/a #7 │ 2/a #8 │ …      origin/boot #number
+///   applied  … │ yes    │ yes    │ yes    │ no-op  │ yes    │ …
+/// ```
+///
+/// A node that sends a command to a new leader, or proposes it itself, cannot prevent that an earlier attempt succeeds
+/// too. So each process numbers its commands, and each command names the lowest number for which the process still
+/// waits. The filter needs to remember only the numbers from there on (Raft thesis §6.3). It is replicated state:
+/// snapshots contain it.
+///
+/// Boot ids have no order, so the filter cannot tell which processes have exited. It remembers the processes that wrote
+/// last, and refuses every command that is old enough to have taken effect in the part of the log that it has forgotten.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct DuplicateFilter {
     // Ordered by `last_index`.

@@ -38,60 +38,65 @@
 
 #![warn(missing_docs)]
 
-pub mod ballot_index;
+mod ballot_index;
 pub mod codec;
-pub mod engine;
+mod engine;
 mod engine_info;
-pub mod entries;
-pub mod entry;
+mod entries;
+mod entry;
 mod error;
-pub mod hard_state;
-pub mod hedged;
-pub mod identity;
-pub mod ids;
-pub mod limits;
-pub mod log_store;
+mod hard_state;
+mod hedged;
+mod identity;
+mod ids;
+mod limits;
+mod log_store;
 mod member_change;
-pub mod membership;
+mod membership;
 pub mod membership_change;
-pub mod options;
-pub mod protocol;
-pub mod quorum;
-pub mod random;
-pub mod read_mode;
-pub mod record;
-pub mod replicated_log;
-pub mod snapshot;
-pub mod state_machine;
-pub mod store;
+mod options;
+mod protocol;
+mod quorum;
+mod random;
+mod read_mode;
+mod record;
+mod replicated_log;
+mod snapshot;
+mod state_machine;
+mod store;
 mod store_error;
-pub mod tables;
-pub mod time;
-pub mod timing;
-pub mod transport;
-pub mod write_quorum;
+mod tables;
+mod time;
+mod timing;
+mod transport;
+mod write_quorum;
 
+pub use ballot_index::{BallotIndex, BallotRange};
 pub use engine::{
     Effects, Engine, EngineConfig, EngineStatus, Input, LogRead, Outgoing, ReadReady, Recovered, Rejected, Rejection,
     Role, RoleChange, SendSnapshot,
 };
 pub use engine_info::{EngineInfo, EngineSet};
 pub use entries::Entries;
-pub use entry::{Data, Entry, Payload, Serial, SharedEntry};
-pub use error::EngineError;
-pub use hard_state::HardState;
-pub use hedged::DuplicateFilter;
-pub use identity::{InitialCluster, StoreIdent, StoreOwner};
+pub use entry::{Data, Entry, Payload, Serial, SharedEntry, total_size_bytes};
+pub use error::{EngineError, REPLACE_NODE};
+pub use hard_state::{HardState, decode_ballot, encode_ballot};
+pub use hedged::{DuplicateFilter, PROCESSES_MAX};
+pub use identity::{InitialCluster, StoreIdent, StoreOwner, StoreStart};
 pub use ids::{Ballot, ClusterId, EngineName, Era, LogId, LogIndex, LogReadId, NodeId, RequestId, StoreId, WriteId};
 pub use limits::Limits;
 pub use log_store::{LogStore, RecoveredLog, Write};
 pub use member_change::{MemberChange, MemberError};
-pub use membership::{AppliedMembership, Epoch, Member, Membership};
-pub use options::{AgreedOptions, EngineOption, EngineOptions, OptionError, OptionKind, OptionValue};
+pub use membership::{AppliedMembership, Epoch, MEMBERS_MAX, Member, Membership, VOID_REPLY};
+pub use options::{
+    AgreedOptions, EngineOption, EngineOptions, INFLIGHT_MESSAGES_MAX, OptionError, OptionKind, OptionValue,
+    UNCOMMITTED_ENTRIES_MAX, limits_with,
+};
 pub use protocol::{Leadership, Protocol, ProtocolInput, ProtocolOutput, ReadState};
 pub use quorum::{Quorums, VoteResult, Votes};
+pub use random::SeededRandom;
 pub use read_mode::ReadMode;
-pub use record::Record;
+pub use record::{RECORD_ENTRIES_MAX, Record, records};
 pub use replicated_log::{
     Applied, Event, EventStream, ReplicaStatus, ReplicatedLog, RequestError, Stalls, StatusPredicate,
 };
@@ -99,8 +104,8 @@ pub use snapshot::{SnapshotFile, SnapshotId, SnapshotManifest, SnapshotStore};
 pub use state_machine::{AppliedState, DigestTask, EntryAction, StateMachine};
 pub use store::{LogCounter, LogCounts, ReadApplied, ScrubCounts, ScrubStep, Store, StoreCounts};
 pub use store_error::StoreError;
-pub use tables::{Table, TableBatch, TableRead, Tables};
+pub use tables::{Table, TableBatch, TableRead, Tables, Visit};
 pub use time::{LogTime, MonoTime};
 pub use timing::{LeaseTiming, Timing};
 pub use transport::{Incoming, Lane, Transport};
-pub use write_quorum::WriteQuorum;
+pub use write_quorum::{WriteQuorum, majority};

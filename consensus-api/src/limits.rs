@@ -3,6 +3,7 @@
 /// Bounds on memory and on messages in flight. Entries are measured with
 /// [`Entry::size_bytes`](crate::Entry::size_bytes).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
 pub struct Limits {
     /// The maximum size of the entries in one message. A single larger entry is sent alone.
     pub message_bytes_max: usize,
@@ -23,6 +24,16 @@ pub struct Limits {
     pub unapplied_bytes_max: usize,
     /// The maximum number of reads that wait for a read index.
     pub reads_max: usize,
+}
+
+impl Limits {
+    /// Returns these settings as `change` alters them. Use it in place of a struct expression, since later versions may
+    /// add fields.
+    #[must_use]
+    pub fn with(mut self, change: impl FnOnce(&mut Limits)) -> Limits {
+        change(&mut self);
+        self
+    }
 }
 
 impl Default for Limits {

@@ -1,10 +1,4 @@
 //! Storage for log entries and the hard state.
-//!
-//! A store keeps entries by index and never compares ballots. Raft may replace an entry with an entry of a lower term
-//! (figure 8 of the paper), and Multi-Paxos fills slots in any order and leaves holes.
-//!
-//! Beside an entry, a store may keep a *slot state*: bytes that only the protocol interprets, such as a register of
-//! QuePaxa. Slot states are trimmed and removed with the entries at their indexes, and are read only by recovery.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -86,6 +80,12 @@ impl RecoveredLog {
 /// A durable log. One thread writes, while other threads may read concurrently.
 ///
 /// Every error stops the replica: after a failed fsync, the state of the disk is unknown.
+///
+/// A store keeps entries by index and never compares ballots. Raft may replace an entry with an entry of a lower term
+/// (figure 8 of the paper), and Multi-Paxos fills slots in any order and leaves holes.
+///
+/// Beside an entry, a store may keep a *slot state*: bytes that only the protocol interprets, such as a register of
+/// QuePaxa. Slot states are trimmed and removed with the entries at their indexes, and are read only by recovery.
 pub trait LogStore: Send + Sync + 'static {
     /// Returns whether writes are synced. If they are not, a power loss may lose the latest writes.
     fn is_synced(&self) -> bool {

@@ -1,18 +1,4 @@
 //! Consensus protocols, which decide what is committed and who leads.
-//!
-//! ```text
-//!   Tick · Message · ReadIndex · Persisted · EntriesRead · …          append, at the leader
-//!                           │ step                                             │
-//!                           ▼                                                  ▼
-//!                 ┌──────────────────────────── Protocol ────────────────────────────┐
-//!                           │ take_output
-//!                           ▼
-//!   one write · messages, each with the write it waits for · commit index · read states · log reads · snapshots
-//! ```
-//!
-//! A protocol has no clock, no I/O, and no randomness but its seed. The [durability rule](crate::engine) applies.
-//! Libraries with a `Ready` loop, such as etcd/raft and raft-rs, map onto this trait one to one; see the table in
-//! `docs/engines.md`.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -36,6 +22,20 @@ use crate::time::{LogTime, MonoTime};
 /// `engine_core::ProtocolEngine` turns it into an [`Engine`](crate::Engine). It forwards requests to the
 /// leader, removes duplicates, batches reads, queues committed entries for the state machine, and checks membership
 /// changes. The protocol never sees a request id.
+///
+/// ```text
+///   Tick · Message · ReadIndex · Persisted · EntriesRead · …          append, at the leader
+///                           │ step                                             │
+///                           ▼                                                  ▼
+///                 ┌──────────────────────────── Protocol ────────────────────────────┐
+///                           │ take_output
+///                           ▼
+///   one write · messages, each with the write it waits for · commit index · read states · log reads · snapshots
+/// ```
+///
+/// A protocol has no clock, no I/O, and no randomness but its seed. The [durability rule](crate::Engine) applies.
+/// Libraries with a `Ready` loop, such as etcd/raft and raft-rs, map onto this trait one to one; see the table in
+/// `docs/engines.md`.
 pub trait Protocol: Debug + Send + Sized + 'static {
     /// The type of the messages between nodes.
     type Message: Serialize + DeserializeOwned + PartialEq + Debug + Send + 'static;

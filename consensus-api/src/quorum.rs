@@ -2,13 +2,12 @@
 //!
 //! Any two majorities of a configuration share a voter. In a joint configuration both halves must decide (Raft thesis
 //! §4.3), so its quorums also share a voter with every quorum of either half. For other sizes see
-//! [`write_quorum`](crate::write_quorum).
+//! [`WriteQuorum`](crate::WriteQuorum).
 
 use std::collections::BTreeSet;
 
 use crate::ids::NodeId;
 use crate::write_quorum::WriteQuorum;
-pub use crate::write_quorum::majority;
 
 /// The quorums of a configuration: of one set of voters, or of two during a change. They are majorities unless
 /// [`for_writes`](Self::for_writes) or a similar method sets another size.

@@ -1,14 +1,5 @@
 //! Records: the units in which entries are held, sent and stored. A run of no-ops is one record, and so is every other
 //! entry.
-//!
-//! ```text
-//!   entries   7 command │ 8 no-op   9 no-op   …   4102 no-op │ 4103 command
-//!   records   7         │ 8, and 4094 more                   │ 4103
-//! ```
-//!
-//! Multi-Paxos proposes up to α no-ops for a membership change ("Paxos Made Simple" §3). A run takes about as many
-//! bytes as one entry in a message, in the log store and in the cache. Some work is still done for each index: the
-//! log's hash covers every entry, and two lists of entry sizes have an element for each.
 
 use std::fmt;
 use std::sync::Arc;
@@ -24,6 +15,15 @@ use crate::ids::LogIndex;
 pub const RECORD_ENTRIES_MAX: usize = 4096;
 
 /// An entry, or consecutive no-ops with the same ballot and log time.
+///
+/// ```text
+///   entries   7 command │ 8 no-op   9 no-op   …   4102 no-op │ 4103 command
+///   records   7         │ 8, and 4094 more                   │ 4103
+/// ```
+///
+/// Multi-Paxos proposes up to α no-ops for a membership change ("Paxos Made Simple" §3). A run takes about as many
+/// bytes as one entry in a message, in the log store and in the cache. Some work is still done for each index: the
+/// log's hash covers every entry, and two lists of entry sizes have an element for each.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Record {
     first: SharedEntry,

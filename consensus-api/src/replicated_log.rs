@@ -24,6 +24,7 @@ pub struct Applied {
 
 /// The reason why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum RequestError {
     /// The request was definitely not applied.
     #[error("not applied: {0}")]
@@ -50,6 +51,7 @@ pub enum RequestError {
 
 /// The state of a replica at one moment, for monitoring.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct ReplicaStatus {
     /// The engine of the era that this node is in.
     pub engine_name: EngineName,
@@ -65,9 +67,18 @@ pub struct ReplicaStatus {
     pub stalls: Stalls,
 }
 
+impl ReplicaStatus {
+    /// Returns the status of a replica that has applied nothing, and whose parts are idle.
+    pub fn new(engine_name: EngineName, node: NodeId, engine: EngineStatus) -> ReplicaStatus {
+        let (applied_index, snapshot_index) = (LogIndex::ZERO, LogIndex::ZERO);
+        ReplicaStatus { engine_name, node, engine, applied_index, snapshot_index, stalls: Stalls::default() }
+    }
+}
+
 /// How long each part of a replica has been busy with its current work, or zero if the part is idle. More than a second
 /// means that the node, or its disk, is stuck or overloaded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Stalls {
     /// The time since the engine last ran. It runs at least once per second.
     pub engine: Duration,
@@ -79,6 +90,7 @@ pub struct Stalls {
 
 /// A change in a replica's state, which is reported to observers.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Event {
     /// The node's role, the leader or the ballot has changed.
     Role(RoleChange),

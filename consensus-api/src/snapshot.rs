@@ -1,11 +1,4 @@
 //! Snapshots of the state machine's tables, which replace the log up to an index.
-//!
-//! ```text
-//!   tables ──take──▶ stored ──read──▶ chunks ──▶ receive, append ──▶ received ──install──▶ tables of another node
-//! ```
-//!
-//! The two newest snapshots are kept, and the log may be trimmed up to the older of the two. Snapshots do not depend on
-//! the engine: they contain the tables, and with them the applied index and the members.
 
 use std::fmt;
 use std::sync::Arc;
@@ -90,6 +83,13 @@ impl SnapshotManifest {
 /// owns the state machine may install one.
 ///
 /// After an error the tables are unchanged, unless the error [is fatal](StoreError::is_fatal).
+///
+/// ```text
+///   tables ──take──▶ stored ──read──▶ chunks ──▶ receive, append ──▶ received ──install──▶ tables of another node
+/// ```
+///
+/// The two newest snapshots are kept, and the log may be trimmed up to the older of the two. Snapshots do not depend on
+/// the engine: they contain the tables, and with them the applied index and the members.
 pub trait SnapshotStore: Send + Sync + 'static {
     /// Takes a durable snapshot of the tables while other threads may write. Keeps the two newest snapshots and those
     /// [in transfer](Self::set_in_transfer), and removes the rest.

@@ -1,18 +1,10 @@
 //! A node's storage.
-//!
-//! ```text
-//!   Store ─┬─ log ────────▶ LogStore        entries and the hard state
-//!          ├─ tables ─────▶ Tables          the state machine's tables
-//!          ├─ snapshots ──▶ SnapshotStore   snapshots of the tables
-//!          └─ ident ──────▶ StoreIdent      node, engine, cluster, number of starts
-//! ```
 
 use std::error::Error;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::StoreError;
 use crate::ballot_index::BallotIndex;
-pub use crate::error::REPLACE_NODE;
 use crate::identity::{InitialCluster, StoreIdent};
 use crate::ids::{Ballot, ClusterId, LogIndex};
 use crate::log_store::{LogStore, Write};
@@ -23,6 +15,13 @@ use crate::tables::{TableRead, Tables};
 /// The open storage of one node: its log, tables, snapshots and identity.
 ///
 /// Each implementation has its own way to open a store. Opening a store increments [`StoreIdent::boots`].
+///
+/// ```text
+///   Store ─┬─ log ────────▶ LogStore        entries and the hard state
+///          ├─ tables ─────▶ Tables          the state machine's tables
+///          ├─ snapshots ──▶ SnapshotStore   snapshots of the tables
+///          └─ ident ──────▶ StoreIdent      node, engine, cluster, number of starts
+/// ```
 pub trait Store: Send + Sync + 'static {
     /// The storage for log entries and the hard state.
     type Log: LogStore;
@@ -102,7 +101,7 @@ pub struct LogCounts {
     pub syncs: u64,
     /// The number of batches.
     pub writes: u64,
-    /// The number of [records](crate::record): a run of no-ops counts once, here and in `rewritten_entries`.
+    /// The number of [records](crate::Record): a run of no-ops counts once, here and in `rewritten_entries`.
     pub entries: u64,
     /// The total size of the entries' payloads, in bytes.
     pub bytes: u64,

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 /// Timeouts of the failure detector.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
 pub struct Timing {
     /// How often a leader sends heartbeats.
     pub heartbeat_interval: Duration,
@@ -22,6 +23,14 @@ pub struct Timing {
 }
 
 impl Timing {
+    /// Returns these settings as `change` alters them. Use it in place of a struct expression, since later versions may
+    /// add fields.
+    #[must_use]
+    pub fn with(mut self, change: impl FnOnce(&mut Timing)) -> Timing {
+        change(&mut self);
+        self
+    }
+
     /// Returns whether a leader without a quorum steps down. This is always true with leases: a leader without a quorum
     /// loses its lease and could only delay its clients' reads.
     pub fn checks_quorum(&self) -> bool {
@@ -31,10 +40,21 @@ impl Timing {
 
 /// The assumption behind leases (`engine_core::lease`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
 pub struct LeaseTiming {
     /// The maximum drift of a node's clock, in parts per million. Quartz clocks stay below 200; a clock that NTP
     /// corrects may reach 1,000. The clock of a paused virtual machine may stop, which exceeds every bound.
     pub clock_drift_ppm: u32,
+}
+
+impl LeaseTiming {
+    /// Returns these settings as `change` alters them. Use it in place of a struct expression, since later versions may
+    /// add fields.
+    #[must_use]
+    pub fn with(mut self, change: impl FnOnce(&mut LeaseTiming)) -> LeaseTiming {
+        change(&mut self);
+        self
+    }
 }
 
 impl Default for LeaseTiming {

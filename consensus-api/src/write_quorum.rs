@@ -1,17 +1,5 @@
 //! Flexible quorums (Howard, Malkhi & Spiegelman, "Flexible Paxos: Quorum Intersection Revisited", 2016): two write
 //! quorums need not share a voter, as long as each shares a voter with every election quorum.
-//!
-//! | of n voters | size | counts for |
-//! | --- | --- | --- |
-//! | write quorum | w | commits; read rounds, leases and check-quorum, which must notice or prevent every election |
-//! | election quorum | max(n − w + 1, majority) | pre-votes, votes, promises; quorum reads, to see every commit |
-//!
-//! **Why an election needs at least a majority.** Raft's candidates share terms, so two disjoint election quorums could
-//! elect two leaders in one term. Multi-Paxos could use fewer voters, but such a leader could commit nothing. So one
-//! rule serves both, and the quorums of one protocol intersect the quorums of the other.
-//!
-//! **The setting is the same at every node and never changes.** Of five voters, 1 and 2 could commit with w = 2, while
-//! 3, 4 and 5 elect a leader by majority. So it is part of the [cluster's id](crate::InitialCluster::cluster_id).
 
 use std::fmt;
 use std::num::NonZeroU8;
@@ -25,6 +13,18 @@ pub fn majority(voters: usize) -> usize {
 }
 
 /// How many voters must hold an entry before it is committed. The size of an election quorum follows from it.
+///
+/// | of n voters | size | counts for |
+/// | --- | --- | --- |
+/// | write quorum | w | commits; read rounds, leases and check-quorum, which must notice or prevent every election |
+/// | election quorum | max(n − w + 1, majority) | pre-votes, votes, promises; quorum reads, to see every commit |
+///
+/// **Why an election needs at least a majority.** Raft's candidates share terms, so two disjoint election quorums could
+/// elect two leaders in one term. Multi-Paxos could use fewer voters, but such a leader could commit nothing. So one
+/// rule serves both, and the quorums of one protocol intersect the quorums of the other.
+///
+/// **The setting is the same at every node and never changes.** Of five voters, 1 and 2 could commit with w = 2, while
+/// 3, 4 and 5 elect a leader by majority. So it is part of the [cluster's id](crate::InitialCluster::cluster_id).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum WriteQuorum {
     /// More than half of the voters.

@@ -28,8 +28,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::entry::size_bytes;
-use consensus_api::{Entries, Limits, LogIndex, MonoTime, NodeId, SharedEntry};
+use consensus_api::{Entries, Limits, LogIndex, MonoTime, NodeId, SharedEntry, total_size_bytes};
 use engine_core::inflights::AskTimer;
 
 use crate::MultiPaxosProtocol;
@@ -122,7 +121,7 @@ impl CatchUp {
             self.unrequested.insert(last.index.next(), through);
             // Leave a margin for larger values, since each short page costs another request.
             self.page_slots = (page.len() - page.len() / 16) as u64;
-        } else if size_bytes(page) <= bytes_max / 2 {
+        } else if total_size_bytes(page) <= bytes_max / 2 {
             self.page_slots = self.page_slots.max(2 * page.len() as u64);
         }
         (self.ask_timer, self.is_silent, self.read_query_at) = (AskTimer::new(now), false, None);

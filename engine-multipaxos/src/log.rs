@@ -20,10 +20,9 @@
 
 use std::sync::Arc;
 
-use consensus_api::ballot_index::{BallotIndex, BallotRange};
 use consensus_api::{
-    AppliedMembership, Ballot, Entries, Entry, LogId, LogIndex, Membership, NodeId, SharedEntry, Write, WriteId,
-    WriteQuorum,
+    AppliedMembership, Ballot, BallotIndex, BallotRange, Entries, Entry, LogId, LogIndex, Membership, NodeId,
+    SharedEntry, Write, WriteId, WriteQuorum,
 };
 use engine_core::entry_cache::EntryCache;
 use engine_core::log_writer::LogWriter;

@@ -54,7 +54,7 @@
 //!
 //! **What it costs.** At most α slots are chosen per round trip, and a change of voters takes α−1 no-ops. The leader
 //! proposes them together with the change: they lie in slots of the old voters, where any value may be proposed whether
-//! or not the change is chosen. They are one [record](consensus_api::record), so the change takes one round trip and
+//! or not the change is chosen. They are one [record](consensus_api::Record), so the change takes one round trip and
 //! one sync, as in Raft. The next command waits for that round.
 //!
 //! Removed members must run until a write quorum of the new members knows all slots up to t+α−1 to be chosen, because
@@ -72,8 +72,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use consensus_api::membership::Member;
-use consensus_api::{LogIndex, Membership, MonoTime, NodeId, Quorums, Rejection, WriteQuorum};
+use consensus_api::{LogIndex, Member, Membership, MonoTime, NodeId, Quorums, Rejection, WriteQuorum};
 use engine_core::detector::QuorumActivity;
 
 use crate::MultiPaxosProtocol;

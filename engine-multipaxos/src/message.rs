@@ -27,8 +27,7 @@
 
 use std::time::Duration;
 
-use consensus_api::ballot_index::BallotRange;
-use consensus_api::{Ballot, Entries, Lane, LogId, LogIndex};
+use consensus_api::{Ballot, BallotRange, Entries, Lane, LogId, LogIndex};
 use engine_core::leader_transfer::TimeoutNow;
 use serde::{Deserialize, Serialize};
 

@@ -13,8 +13,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::ballot_index::BallotRange;
-use consensus_api::{Ballot, LogIndex, MonoTime, NodeId, SharedEntry};
+use consensus_api::{Ballot, BallotRange, LogIndex, MonoTime, NodeId, SharedEntry};
 
 use crate::message::Promise;
 

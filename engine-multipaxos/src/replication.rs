@@ -17,10 +17,9 @@
 //! cache learns the chosen values ([`catch_up`](crate::catch_up)). So does a peer that was inactive: as Accepts, the slots
 //! that it has missed would delay the open slots, for which the leader may need this peer.
 
-use consensus_api::record::RECORD_ENTRIES_MAX;
 use consensus_api::{
     Ballot, EngineConfig, Entries, Entry, LogIndex, LogTime, Membership, MonoTime, NodeId, Outgoing, Payload,
-    ProtocolOutput, Record, SharedEntry, Write, WriteId,
+    ProtocolOutput, RECORD_ENTRIES_MAX, Record, SharedEntry, Write, WriteId,
 };
 
 use crate::MultiPaxosProtocol;

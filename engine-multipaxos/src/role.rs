@@ -19,8 +19,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use consensus_api::ballot_index::BallotRange;
-use consensus_api::{Ballot, HardState, LogIndex, LogTime, MonoTime, NodeId, Payload, Role, Timing, Votes, WriteId};
+use consensus_api::{
+    Ballot, BallotRange, HardState, LogIndex, LogTime, MonoTime, NodeId, Payload, Role, Timing, Votes, WriteId,
+};
 use engine_core::commit_notice::CommitNotice;
 use engine_core::detector::QuorumActivity;
 use engine_core::inflights::InFlight;

@@ -12,8 +12,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::ballot_index::BallotRange;
-use consensus_api::{Ballot, Limits, LogIndex, NodeId, WriteId};
+use consensus_api::{Ballot, BallotRange, Limits, LogIndex, NodeId, WriteId};
 
 use crate::QuePaxaProtocol;
 use crate::log::Decision;

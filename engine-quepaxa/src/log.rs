@@ -19,9 +19,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use consensus_api::ballot_index::{BallotIndex, BallotRange};
 use consensus_api::{
-    AppliedMembership, Ballot, Entries, Entry, LogId, LogIndex, Membership, NodeId, Payload, SharedEntry, Write, codec,
+    AppliedMembership, Ballot, BallotIndex, BallotRange, Entries, Entry, LogId, LogIndex, Membership, NodeId, Payload,
+    SharedEntry, Write, codec,
 };
 use engine_core::entry_cache::EntryCache;
 use engine_core::log_writer::LogWriter;

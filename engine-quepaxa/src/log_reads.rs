@@ -1,7 +1,6 @@
 //! Sending decided values to peers that [catch up](crate::catch_up), from the cache or from the log store.
 
-use consensus_api::ballot_index::BallotRange;
-use consensus_api::{Entries, Limits, LogIndex, LogRead, LogReadId, NodeId, SharedEntry};
+use consensus_api::{BallotRange, Entries, Limits, LogIndex, LogRead, LogReadId, NodeId, SharedEntry};
 
 use crate::QuePaxaProtocol;
 use crate::message::{Body, LearnRequest, Learned, Page};

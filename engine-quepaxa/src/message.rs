@@ -14,8 +14,7 @@
 
 use std::time::Duration;
 
-use consensus_api::ballot_index::BallotRange;
-use consensus_api::{Ballot, Entries, Lane, LogIndex, RequestId, StoreId};
+use consensus_api::{Ballot, BallotRange, Entries, Lane, LogIndex, RequestId, StoreId};
 use serde::{Deserialize, Serialize};
 
 use crate::proposal::{Rank, Step, Value, ValueId};

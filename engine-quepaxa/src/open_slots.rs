@@ -2,8 +2,7 @@
 
 use std::collections::VecDeque;
 
-use consensus_api::quorum::majority;
-use consensus_api::{Entries, Limits, LogIndex, Membership, NodeId, SharedEntry};
+use consensus_api::{Entries, Limits, LogIndex, Membership, NodeId, SharedEntry, majority};
 
 /// The consecutive slots from the first undecided slot to the leader's last slot.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -14,8 +14,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use consensus_api::random::SeededRandom;
-use consensus_api::{Ballot, LogIndex, MonoTime, NodeId, WriteId};
+use consensus_api::{Ballot, LogIndex, MonoTime, NodeId, SeededRandom, WriteId};
 
 use crate::QuePaxaProtocol;
 use crate::log::Slot;

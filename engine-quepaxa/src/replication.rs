@@ -15,10 +15,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use consensus_api::ballot_index::BallotRange;
 use consensus_api::{
-    Ballot, DuplicateFilter, Entries, Limits, LogIndex, Membership, MonoTime, NodeId, Payload, RequestId, Serial,
-    SharedEntry, WriteId,
+    Ballot, BallotRange, DuplicateFilter, Entries, Limits, LogIndex, Membership, MonoTime, NodeId, Payload, RequestId,
+    Serial, SharedEntry, WriteId,
 };
 use engine_core::commit_notice::CommitNotice;
 use engine_core::forwarding::RequestDedup;

@@ -15,8 +15,9 @@
 //! - two entries with the same index and term are the same entry (paper figure 3, Log Matching);
 //! - each configuration has the next version.
 
-use consensus_api::ballot_index::BallotIndex;
-use consensus_api::{AppliedMembership, Ballot, Entries, Entry, LogId, LogIndex, Payload, SharedEntry, Write, WriteId};
+use consensus_api::{
+    AppliedMembership, Ballot, BallotIndex, Entries, Entry, LogId, LogIndex, Payload, SharedEntry, Write, WriteId,
+};
 use engine_core::entry_cache::EntryCache;
 use engine_core::log_writer::LogWriter;
 use engine_core::membership_log::MembershipLog;

@@ -9,9 +9,9 @@
 //! Everything recovered is durable. The commit index on disk may be lower than the last known commit index; the next
 //! leader sends it again. A node starts as a follower without a leader, with the last configuration of its log.
 
-use consensus_api::ballot_index::BallotIndex;
 use consensus_api::{
-    Ballot, EngineConfig, EngineError, HardState, LogIndex, MonoTime, NodeId, ProtocolOutput, Recovered, WriteId,
+    Ballot, BallotIndex, EngineConfig, EngineError, HardState, LogIndex, MonoTime, NodeId, ProtocolOutput, Recovered,
+    WriteId,
 };
 use engine_core::ElectionGuard;
 use engine_core::lease::LeaseGrant;

@@ -21,10 +21,9 @@
 //! `Early` reply makes the leader ask with its next heartbeat. Any other peer replies with `Conflict`, and is sent
 //! everything after its log's end.
 
-use consensus_api::entry::size_bytes;
 use consensus_api::{
     Ballot, EngineConfig, Entries, LogId, LogIndex, LogTime, Membership, MonoTime, NodeId, Outgoing, Payload,
-    ProtocolOutput, SharedEntry, Write, WriteId,
+    ProtocolOutput, SharedEntry, Write, WriteId, total_size_bytes,
 };
 
 use crate::RaftProtocol;
@@ -142,7 +141,7 @@ impl RaftProtocol {
             return leader.commit_notice.schedule(false, sender.now, sender.config.timing.heartbeat_interval);
         }
         let (me, quorums) = (sender.config.node, sender.membership.quorums().for_writes(sender.config.write_quorum));
-        let fits = |entries: &&Entries| size_bytes(entries) <= sender.config.limits.message_bytes_max;
+        let fits = |entries: &&Entries| total_size_bytes(entries) <= sender.config.limits.message_bytes_max;
         sender.recent = write.map(|write| &write.entries).filter(fits).cloned();
         let reads_wait = leader.reads.wants_round(me, quorums);
         if reads_wait {
@@ -285,7 +284,7 @@ impl Sender<'_> {
         let Some(prev) = self.log.id_at(first.index.previous()) else { return };
         let (first, last) = (first.index, last.index);
         progress.sent_through(last);
-        progress.in_flight.sent(first, last, size_bytes(&entries), self.now);
+        progress.in_flight.sent(first, last, total_size_bytes(&entries), self.now);
         self.send_append(peer, progress, prev, entries);
     }
 

@@ -5,7 +5,8 @@
 use consensus_api::{Limits, NodeId, StoreIdent};
 use kv_core::certificates::Certificates;
 use kv_core::memory::Share;
-use quorate::{Builder, EngineFactory, Listening, Ready, Security, StartError};
+use quorate::engine::EngineFactory;
+use quorate::{Builder, Listening, Ready, Security, StartError};
 use tokio::sync::watch;
 use transport_quic::{HandshakeRejection, TransportLimits};
 
@@ -24,7 +25,7 @@ pub(crate) fn builder(config: &NodeConfig, engine: EngineFactory, certificates: 
         .snapshots(config.snapshots.clone())
         .write_quorum(config.write_quorum)
         .engine_options(&config.engine_options)
-        .limits(Limits { cache_bytes_max: config.memory.bytes(Share::EntryCache), ..Limits::default() })
+        .limits(Limits::default().with(|limits| limits.cache_bytes_max = config.memory.bytes(Share::EntryCache)))
         .transport_limits(transport_limits(config));
     if let Some(address) = &config.advertise {
         builder = builder.advertise(address);
@@ -38,7 +39,10 @@ pub(crate) fn builder(config: &NodeConfig, engine: EngineFactory, certificates: 
 fn transport_limits(config: &NodeConfig) -> TransportLimits {
     let defaults = TransportLimits::default();
     let clients_per_address_max = config.connections_per_address.unwrap_or(defaults.clients_per_address_max);
-    TransportLimits { replication_streams: config.replication_streams, clients_per_address_max, ..defaults }
+    defaults.with(|limits| {
+        limits.replication_streams = config.replication_streams;
+        limits.clients_per_address_max = clients_per_address_max;
+    })
 }
 
 /// Returns the text with which the node responds to requests until it belongs to a cluster.

@@ -8,8 +8,7 @@ use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use consensus_api::membership::MEMBERS_MAX;
-use consensus_api::{EngineName, LeaseTiming, NodeId, ReadMode, Timing, WriteQuorum};
+use consensus_api::{EngineName, LeaseTiming, MEMBERS_MAX, NodeId, ReadMode, Timing, WriteQuorum};
 use kv_core::memory::MemoryBudget;
 use kv_machine::KvLimits;
 use replica::SnapshotSettings;
@@ -209,8 +208,13 @@ fn timing(settings: &Settings, reads: ReadMode) -> Result<Timing, ServiceError> 
     let drift = settings.clock_drift_ppm.unwrap_or(LeaseTiming::default().clock_drift_ppm.into());
     // The cast is exact: it is at most PPM_MAX.
     let clock_drift_ppm = in_range("clock-drift-ppm", drift, 0, PPM_MAX)? as u32;
-    let lease = (reads == ReadMode::Lease).then_some(LeaseTiming { clock_drift_ppm });
-    Ok(Timing { election_timeout, heartbeat_interval, lease, ..defaults })
+    let lease = (reads == ReadMode::Lease)
+        .then_some(LeaseTiming::default().with(|lease| lease.clock_drift_ppm = clock_drift_ppm));
+    Ok(defaults.with(|timing| {
+        timing.election_timeout = election_timeout;
+        timing.heartbeat_interval = heartbeat_interval;
+        timing.lease = lease;
+    }))
 }
 
 /// Checks the configured limits. A node can only tighten the limits that the state machine itself applies.
@@ -261,12 +265,12 @@ fn snapshots(settings: &Settings) -> Result<SnapshotSettings, ServiceError> {
     };
     let rate = settings.snapshot_bytes_per_second.unwrap_or(defaults.transfer.bytes_per_second);
     let rate = in_range("snapshot-bytes-per-second", rate, BYTES_PER_SECOND_MIN, u64::MAX)?;
-    Ok(SnapshotSettings {
-        entries: or_never(settings.snapshot_entries, defaults.entries),
-        bytes: or_never(settings.snapshot_bytes, defaults.bytes),
-        tail_entries: settings.log_tail_entries.unwrap_or(defaults.tail_entries),
-        transfer: TransferSettings { bytes_per_second: rate, ..defaults.transfer },
-    })
+    Ok(SnapshotSettings::default().with(|it| {
+        it.entries = or_never(settings.snapshot_entries, defaults.entries);
+        it.bytes = or_never(settings.snapshot_bytes, defaults.bytes);
+        it.tail_entries = settings.log_tail_entries.unwrap_or(defaults.tail_entries);
+        it.transfer = TransferSettings { bytes_per_second: rate, ..defaults.transfer };
+    }))
 }
 
 fn write_quorum(given: Option<u64>, engine: Option<EngineName>) -> Result<WriteQuorum, ServiceError> {

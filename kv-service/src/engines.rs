@@ -5,7 +5,7 @@
 use consensus_api::{Engine, EngineName};
 use kv_api::{EngineCatalog, UnknownEngine};
 use parking_lot::Mutex;
-use quorate::EngineFactory;
+use quorate::engine::EngineFactory;
 
 use crate::error::ServiceError;
 

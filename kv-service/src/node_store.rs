@@ -11,7 +11,7 @@ use kv_core::scrub::Scrub;
 use kv_core::space::Disk;
 use kv_machine::read_applied;
 use memory::MemoryStore;
-use quorate::StartHistory;
+use quorate::store::StartHistory;
 
 use crate::config::NodeConfig;
 use crate::error::ServiceError;

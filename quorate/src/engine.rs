@@ -1,11 +1,13 @@
-//! The built-in engines, as values that a program can choose from.
+//! The built-in engines, as values that a program can choose from, and the state that an engine reports.
 //!
 //! All three run within one [`Switchable`], so a running cluster can
 //! [switch](consensus_api::ReplicatedLog::switch_engine) between any two of them. They are statics because the driver is
 //! generic over its engine: this way it is compiled once, in this crate.
 
 use consensus_api::Protocol;
-use engine_core::{ProtocolEngine, Switchable};
+pub use consensus_api::{EngineName, EngineStatus, Era, Event, Member, Membership, Role};
+use engine_core::ProtocolEngine;
+pub use engine_core::Switchable;
 use engine_multipaxos::MultiPaxosProtocol;
 use engine_quepaxa::QuePaxaProtocol;
 use engine_raft::RaftProtocol;

@@ -32,40 +32,36 @@
 //!
 //! # Lower layers
 //!
-//! [`Builder::bind`] takes any store, and any [`StateMachine`](api::StateMachine), such as a state machine that keeps
-//! its data in tables on disk. [`replica::start`] also takes any transport.
+//! [`Builder::bind`] takes any [`store`], and any [`StateMachine`](store::StateMachine), such as a state machine that
+//! keeps its data in tables on disk. To write an engine, a store or a transport, depend on `quorate-consensus-api`; to
+//! run a replica over another transport, depend on `quorate-replica`.
 
 #![warn(missing_docs)]
 #![warn(clippy::disallowed_methods, clippy::disallowed_macros)]
 
 pub mod conformance;
-mod engine;
-pub mod machine;
+pub mod engine;
+mod machine;
 #[cfg(feature = "quic")]
 mod node;
-
-pub use consensus_api as api;
-pub use consensus_api::{Applied, MemberChange, MemberError, NodeId, Rejection, ReplicatedLog, RequestError, Timing};
-pub use engine_core;
-pub use engine_multipaxos;
-pub use engine_quepaxa;
-pub use engine_raft;
-#[cfg(feature = "memory")]
-pub use memory;
-pub use replica;
-pub use replica::{Difference, Divergence, FatalError, SnapshotSettings};
-#[cfg(feature = "rocksdb")]
-pub use storage_rocks;
+pub mod store;
 #[cfg(feature = "quic")]
-pub use transport_quic;
+pub mod transport;
 
-pub use engine::EngineFactory;
-pub use engine::MULTI_PAXOS;
-pub use engine::QUEPAXA;
-pub use engine::RAFT;
-pub use machine::{BoxError, InMemoryStateMachine};
+pub use consensus_api::{
+    Applied, LeaseTiming, Limits, LogIndex, MemberChange, MemberError, NodeId, ReadMode, Rejection, ReplicaStatus,
+    ReplicatedLog, RequestError, Timing, WriteQuorum,
+};
+pub use replica::{Difference, Divergence, FatalError, SnapshotSettings};
+
+pub use engine::{MULTI_PAXOS, QUEPAXA, RAFT};
+pub use machine::{BoxError, InMemoryStateMachine, MachineError};
 #[cfg(feature = "quic")]
 pub use node::{
     Builder, JoinRequest, JoinTicket, Listening, MembershipError, Node, OldClusterError, ParseJoinError, Ready,
-    Security, StartError, StartHistory, StopError, successor_cluster,
+    Security, StartError, StopError,
 };
+// The recovery of the key-value service needs this.
+#[cfg(feature = "quic")]
+#[doc(hidden)]
+pub use node::successor_cluster;

@@ -72,7 +72,7 @@ pub enum MachineError {
     #[error("the applied state is invalid: {0}; check that this program has written the data directory")]
     AppliedState(#[from] consensus_api::codec::CodecError),
     /// A part of the saved state is missing from the tables.
-    #[error("chunk {chunk} of the saved state is missing; {}", consensus_api::store::REPLACE_NODE)]
+    #[error("chunk {chunk} of the saved state is missing; {}", consensus_api::REPLACE_NODE)]
     MissingChunk {
         /// The number of the missing chunk, from zero.
         chunk: u64,

@@ -2,8 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use consensus_api::record::Record;
-use consensus_api::{LogCounter, LogIndex, StoreId, codec};
+use consensus_api::{LogCounter, LogIndex, Record, StoreId, codec};
 use parking_lot::{Mutex, MutexGuard};
 use rocksdb::{ColumnFamily, DB, WriteBatch, WriteOptions, properties};
 use serde::Serialize;

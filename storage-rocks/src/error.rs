@@ -4,8 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use consensus_api::codec::CodecError;
-use consensus_api::store::REPLACE_NODE;
-use consensus_api::{ClusterId, EngineName, LogIndex, NodeId, SnapshotId, StoreError};
+use consensus_api::{ClusterId, EngineName, LogIndex, NodeId, REPLACE_NODE, SnapshotId, StoreError};
 
 /// The remedy for damaged tables. Unlike a damaged log, they do not cost the node its id.
 pub(crate) const REPAIR_TABLES: &str = "the tables need a repair from the log, a snapshot or a peer; restore a backup \
@@ -16,6 +15,7 @@ pub(crate) const REPAIR_TABLES: &str = "the tables need a repair from the log, a
 /// Most errors are fatal: the replica stops. An error while taking, receiving or installing a snapshot is fatal only if
 /// [`StoreError::is_fatal`] says so.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum StorageError {
     /// A file system operation failed.
     #[error("cannot {doing} {path}: {source}; check the disk's free space and the directory's permissions")]

@@ -6,12 +6,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::ballot_index::{BallotIndex, BallotRange};
-use consensus_api::engine::decode_ballot;
-use consensus_api::store::REPLACE_NODE;
 use consensus_api::{
-    AppliedMembership, AppliedState, Ballot, EngineError, Era, LogId, LogIndex, Member, Membership, ReadApplied,
-    SnapshotId, StoreIdent,
+    AppliedMembership, AppliedState, Ballot, BallotIndex, BallotRange, EngineError, Era, LogId, LogIndex, Member,
+    Membership, REPLACE_NODE, ReadApplied, SnapshotId, StoreIdent, decode_ballot,
 };
 
 use crate::damage_mark;

@@ -12,7 +12,7 @@
 //!
 //! The files are recognised by the lock file, which is never replaced. The device number is left out, because it may
 //! change with a restart. A snapshot of the whole file system keeps the inodes. Only the peers can recognise such a
-//! copy, by its [start number](consensus_api::identity::StoreStart), and only if the original has started again since.
+//! copy, by its [start number](consensus_api::StoreStart), and only if the original has started again since.
 //!
 //! A clean stop also records the log's last batch. Without it, a write-ahead log that was cut short later would look
 //! like the torn tail that a crash leaves.

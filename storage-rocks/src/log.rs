@@ -12,7 +12,7 @@
 //! Reads start above the base. Entries at or below the base may remain in files until compaction, or in a run of no-ops
 //! that ends above the base.
 //!
-//! Such a run is one [record](consensus_api::record), and records never overlap. So a batch that replaces or removes a
+//! Such a run is one [record](consensus_api::Record), and records never overlap. So a batch that replaces or removes a
 //! part of a run writes the rest of the run again.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -21,9 +21,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::record::{RECORD_ENTRIES_MAX, Record, records};
 use consensus_api::{
-    Data, LogCounts, LogId, LogIndex, LogStore, RecoveredLog, SharedEntry, StoreError, StoreId, Write,
+    Data, LogCounts, LogId, LogIndex, LogStore, RECORD_ENTRIES_MAX, Record, RecoveredLog, SharedEntry, StoreError,
+    StoreId, Write, records,
 };
 use parking_lot::Mutex;
 use rocksdb::{ColumnFamily, DB, ReadOptions};

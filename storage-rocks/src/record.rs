@@ -16,8 +16,7 @@
 //! another node. So each record contains its store's id and its index, which are checked when it is read.
 
 use bytes::Bytes;
-use consensus_api::record::Record;
-use consensus_api::{Data, LogIndex, StoreId, codec};
+use consensus_api::{Data, LogIndex, Record, StoreId, codec};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -171,7 +170,7 @@ mod tests {
         let ballot = Ballot::new(1, NodeId(1));
         let entry = Entry { index: LogIndex(index), ballot, log_time: LogTime::default(), payload: Payload::Noop };
         let mut bytes = Vec::new();
-        let record = consensus_api::record::records(&[entry.into()]).next().unwrap();
+        let record = consensus_api::records(&[entry.into()]).next().unwrap();
         encode(String::new, &(owner, record), &mut bytes).unwrap();
         bytes
     }

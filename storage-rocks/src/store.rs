@@ -3,9 +3,9 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use consensus_api::identity::StoreStart;
 use consensus_api::{
     ClusterId, InitialCluster, NodeId, ReadApplied, SnapshotId, Store, StoreCounts, StoreError, StoreIdent, StoreOwner,
+    StoreStart,
 };
 use parking_lot::Mutex;
 

@@ -39,6 +39,7 @@ pub struct CertificateName {
 
 /// The reason why a certificate does not identify its holder. Its text continues a sentence about the certificate.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum CertificateNameError {
     /// The certificate cannot be parsed.
     #[error("it is not an X.509 certificate")]

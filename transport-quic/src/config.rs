@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::identity::StoreStart;
-use consensus_api::{AgreedOptions, ClusterId, EngineName, Lane, NodeId, SnapshotId, StoreId, WriteQuorum};
+use consensus_api::{AgreedOptions, ClusterId, EngineName, Lane, NodeId, SnapshotId, StoreId, StoreStart, WriteQuorum};
 
 use crate::tls::NodeTls;
 
@@ -59,6 +58,7 @@ pub const REPLICATION_STREAMS_MAX: usize = 16;
 
 /// The bounds on a transport's messages, queues, flow-control windows and clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct TransportLimits {
     /// The maximum size of a message. It must be the same on every node: the connection to a peer that sends a larger
     /// message is closed.
@@ -106,6 +106,14 @@ impl Default for TransportLimits {
 }
 
 impl TransportLimits {
+    /// Returns these settings as `change` alters them. Use it in place of a struct expression, since later versions may
+    /// add fields.
+    #[must_use]
+    pub fn with(mut self, change: impl FnOnce(&mut TransportLimits)) -> TransportLimits {
+        change(&mut self);
+        self
+    }
+
     pub(crate) fn streams(&self, lane: Lane) -> usize {
         match lane {
             Lane::Replication => self.replication_streams.clamp(1, REPLICATION_STREAMS_MAX),

@@ -18,6 +18,7 @@ use quinn::Connection;
 
 /// A transport's traffic counters since it was bound.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct TransportCounts {
     /// The traffic of each lane, in the order of [`Lane::ALL`].
     pub lanes: [LaneCounts; Lane::ALL.len()],

@@ -8,6 +8,7 @@ use consensus_api::NodeId;
 
 /// The reason why a transport could not be started or a certificate could not be created.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum TransportError {
     /// The listening address is malformed or does not resolve.
     #[error("cannot listen on '{address}': {reason}; write host:port, for example 127.0.0.1:7001")]

@@ -3,14 +3,14 @@
 //! A rejection is sent as the connection's close reason, so that both nodes can report it. It contains numbers and
 //! validated names, but no free text, with which the sender could forge lines in the receiver's log.
 
-use consensus_api::store::REPLACE_NODE;
-use consensus_api::{AgreedOptions, ClusterId, EngineName, NodeId, SnapshotId, StoreId, WriteQuorum};
+use consensus_api::{AgreedOptions, ClusterId, EngineName, NodeId, REPLACE_NODE, SnapshotId, StoreId, WriteQuorum};
 use serde::{Deserialize, Serialize};
 
 use crate::cert_name::CertificateName;
 
 /// The reason why a node rejects another node. Both nodes report it, so the messages use the third person.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[non_exhaustive]
 pub enum HandshakeRejection {
     /// The protocol versions differ. This variant must stay first, so that every build can decode it.
     #[error(

@@ -1,7 +1,6 @@
 //! The hello, in which a node describes itself to a peer during the [handshake](crate::handshake).
 
-use consensus_api::identity::StoreStart;
-use consensus_api::{AgreedOptions, ClusterId, EngineName, NodeId, SnapshotId, StoreId, WriteQuorum};
+use consensus_api::{AgreedOptions, ClusterId, EngineName, NodeId, SnapshotId, StoreId, StoreStart, WriteQuorum};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster_version::ClusterVersions;

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use consensus_api::identity::StoreStart;
-use consensus_api::{ClusterId, Incoming, Lane, Membership, NodeId, Transport};
+use consensus_api::{ClusterId, Incoming, Lane, Membership, NodeId, StoreStart, Transport};
 use futures_util::future::BoxFuture;
 use parking_lot::RwLock;
 use rustls::crypto::SecureRandom;
@@ -47,6 +46,7 @@ pub struct QuicTransport {
 
 /// The state of this node's two connections with one peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct PeerStatus {
     /// The address that this node dials first, as `host:port`.
     pub address: String,

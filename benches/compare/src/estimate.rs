@@ -4,7 +4,7 @@
 //! factor by which Student's interval exceeds it for normal data: t/z · √(n/(n−1)). Power is that of a paired,
 //! two-sided t-test on logarithms, with a shifted t distribution in place of the noncentral distribution.
 
-use consensus_api::random::SeededRandom;
+use consensus_api::SeededRandom;
 use statrs::distribution::{ContinuousCDF, StudentsT};
 
 /// The probability with which a plan is to detect its effect.

@@ -5,8 +5,9 @@ use std::cell::LazyCell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::ballot_index::BallotIndex;
-use consensus_api::{Ballot, Epoch, HardState, LogId, LogIndex, NodeId, Payload, Recovered, RecoveredLog, Serial};
+use consensus_api::{
+    Ballot, BallotIndex, Epoch, HardState, LogId, LogIndex, NodeId, Payload, Recovered, RecoveredLog, Serial,
+};
 use criterion::{BatchSize, BenchmarkId, Criterion, Throughput};
 
 use crate::cluster::{config, initial_members};

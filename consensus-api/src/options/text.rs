@@ -6,6 +6,7 @@ use super::{EngineOption, EngineOptions, OptionKind, OptionValue};
 
 /// The reason why a user's options are rejected. Each message is one line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum OptionError {
     /// The engine declares no option with this name.
     #[error("there is no engine option '{}'; {}", .name.escape_debug(), list(.declared))]

@@ -13,8 +13,7 @@
 
 use std::collections::VecDeque;
 
-use consensus_api::record::records;
-use consensus_api::{Limits, LogIndex, LogRead, LogReadId, Record, SharedEntry, Write, WriteId};
+use consensus_api::{Limits, LogIndex, LogRead, LogReadId, Record, SharedEntry, Write, WriteId, records};
 
 use crate::entry_cache::EntryCache;
 
@@ -264,7 +263,7 @@ mod tests {
 
     #[test]
     fn a_slow_state_machine_limits_the_queue() {
-        let (mut queue, limits) = (queue(), Limits { unapplied_bytes_max: 100, ..Limits::default() });
+        let (mut queue, limits) = (queue(), Limits::default().with(|limits| limits.unapplied_bytes_max = 100));
         queue.written(&write(1, entries(1..=4)));
         queue.persisted(WriteId(1));
         queue.commit_through(LogIndex(4));
@@ -275,7 +274,7 @@ mod tests {
 
     #[test]
     fn evicted_entries_are_read_from_the_log_store_one_request_at_a_time() {
-        let (mut queue, limits) = (queue(), Limits { cache_bytes_max: 100, ..Limits::default() });
+        let (mut queue, limits) = (queue(), Limits::default().with(|limits| limits.cache_bytes_max = 100));
         queue.written(&write(1, entries(1..=4)));
         queue.persisted(WriteId(1));
         assert_eq!(emitted(&mut queue, &limits), (vec![], None), "nothing is committed, and 1 to 3 are evicted");

@@ -15,8 +15,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::random::SeededRandom;
-use consensus_api::{Membership, MonoTime, NodeId, Quorums, Timing, WriteId, WriteQuorum};
+use consensus_api::{Membership, MonoTime, NodeId, Quorums, SeededRandom, Timing, WriteId, WriteQuorum};
 
 /// The election timeout doubles with each campaign from the third on, up to eight times its length. The second campaign
 /// often follows a split vote, and must not delay a normal failover.
@@ -288,7 +287,7 @@ mod tests {
     }
 
     fn timing() -> Timing {
-        Timing { election_timeout: Duration::from_millis(TIMEOUT_MS), ..Timing::default() }
+        Timing::default().with(|timing| timing.election_timeout = Duration::from_millis(TIMEOUT_MS))
     }
 
     #[test]
@@ -305,7 +304,7 @@ mod tests {
 
     #[test]
     fn rearming_an_infinite_timeout_leaves_the_state_unchanged() {
-        let endless = Timing { election_timeout: Duration::MAX, ..Timing::default() };
+        let endless = Timing::default().with(|timing| timing.election_timeout = Duration::MAX);
         let mut detector = FailureDetector::new(&endless, 1, at(0));
         let fresh = detector.clone();
         detector.rearm(at(5));

@@ -12,7 +12,7 @@
 //! ```
 //!
 //! A proposal completes when the follower itself applies an entry with its id. Until then the follower sends it to each
-//! new leader, and the [replicated filter](consensus_api::hedged) lets only one copy take effect.
+//! new leader, and the [replicated filter](consensus_api::DuplicateFilter) lets only one copy take effect.
 //!
 //! Every request names the leader's ballot, and the leader remembers the ids that it has seen in its ballot. So it
 //! never both executes and rejects a request that the network has duplicated. A late copy names a ballot in which no

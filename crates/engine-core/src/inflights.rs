@@ -201,7 +201,10 @@ mod tests {
 
     #[test]
     fn messages_and_bytes_are_bounded() {
-        let limits = Limits { inflight_messages_max: 3, inflight_bytes_max: 100, ..Limits::default() };
+        let limits = Limits::default().with(|limits| {
+            limits.inflight_messages_max = 3;
+            limits.inflight_bytes_max = 100;
+        });
         let mut flight = in_flight(&[(1, 1), (2, 2)]);
         assert!(flight.has_capacity(&limits));
         flight.sent(LogIndex(3), LogIndex(3), 10, at(3));

@@ -264,8 +264,11 @@ mod tests {
     }
 
     fn timing() -> Timing {
-        let lease = Some(LeaseTiming { clock_drift_ppm: 10_000 });
-        Timing { election_timeout: Duration::from_millis(100), lease, ..Timing::default() }
+        let lease = Some(LeaseTiming::default().with(|lease| lease.clock_drift_ppm = 10_000));
+        Timing::default().with(|timing| {
+            timing.election_timeout = Duration::from_millis(100);
+            timing.lease = lease;
+        })
     }
 
     struct Fixture {
@@ -289,7 +292,7 @@ mod tests {
 
     #[test]
     fn a_transfer_releases_only_the_grant_to_the_old_leader() {
-        let timing = Timing { election_timeout: Duration::from_millis(500), ..timing() };
+        let timing = timing().with(|timing| timing.election_timeout = Duration::from_millis(500));
         let mut grant = LeaseGrant::recovered(&timing, Duration::ZERO, false, at(0));
         grant.grant(TWO, at(100));
         grant.release(THREE, at(110));
@@ -377,7 +380,7 @@ mod tests {
     #[test]
     fn a_restarted_voter_honours_its_stored_grant_even_with_leases_disabled() {
         let recorded = Duration::from_millis(300);
-        let off = Timing { lease: None, ..timing() };
+        let off = timing().with(|timing| timing.lease = None);
         let grant = LeaseGrant::recovered(&off, recorded, false, at(1_000));
         assert!(grant.blocks_vote_for(TWO, at(1_299)) && !grant.blocks_vote_for(TWO, at(1_300)));
         assert!(!grant.must_persist() && grant.duration(at(1_000)).is_zero());
@@ -406,45 +409,43 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn a_lease_expires_before_the_grant_for_all_clocks_within_the_drift(
-            timeout_micros in 1_000_u64..2_000_000,
-            drift_ppm in 0_u32..200_000,
-            leader_rate in -1.0_f64..=1.0,
-            voter_rate in -1.0_f64..=1.0,
-            (leader_offset, voter_offset) in (0.0_f64..1e6, 0.0_f64..1e6),
-            delay_micros in 0.0_f64..10_000.0,
-            part in 0.0_f64..1.5,
-        ) {
-            let drift = f64::from(drift_ppm) / 1e6;
-            let leader_clock = |truth: f64| (leader_offset + truth * (1.0 + leader_rate * drift)).floor() as u64;
-            let voter_clock = |truth: f64| (voter_offset + truth * (1.0 + voter_rate * drift)).floor() as u64;
-            let settings = Timing {
-                election_timeout: Duration::from_micros(timeout_micros),
-                lease: Some(LeaseTiming { clock_drift_ppm: drift_ppm }),
-                ..Timing::default()
-            };
-            let (voters, none) = (BTreeSet::from([ME, TWO, THREE]), BTreeSet::new());
-            let quorums = Quorums::new(&voters, &none);
-            let mut lease = Lease::new(&settings, ME, quorums);
-            let mut grant = LeaseGrant::recovered(&settings, Duration::ZERO, false, MonoTime::default());
-            lease.round_started(1, MonoTime::from_micros(leader_clock(0.0)));
-            let heard = MonoTime::from_micros(voter_clock(delay_micros));
-            grant.grant(ME, heard);
-            lease.record_grant((TWO, 1), grant.duration(heard), ME, quorums);
-            let truth = delay_micros.max(part * timeout_micros as f64);
-            let holds = lease.is_valid(MonoTime::from_micros(leader_clock(truth)));
-            prop_assert!(!holds || grant.blocks_vote_for(THREE, MonoTime::from_micros(voter_clock(truth))));
-        }
+            #[test]
+            fn a_lease_expires_before_the_grant_for_all_clocks_within_the_drift(
+                timeout_micros in 1_000_u64..2_000_000,
+                drift_ppm in 0_u32..200_000,
+                leader_rate in -1.0_f64..=1.0,
+                voter_rate in -1.0_f64..=1.0,
+                (leader_offset, voter_offset) in (0.0_f64..1e6, 0.0_f64..1e6),
+                delay_micros in 0.0_f64..10_000.0,
+                part in 0.0_f64..1.5,
+            ) {
+                let drift = f64::from(drift_ppm) / 1e6;
+                let leader_clock = |truth: f64| (leader_offset + truth * (1.0 + leader_rate * drift)).floor() as u64;
+                let voter_clock = |truth: f64| (voter_offset + truth * (1.0 + voter_rate * drift)).floor() as u64;
+                let settings = Timing::default().with(|timing| { timing.election_timeout = Duration::from_micros(timeout_micros);
+    timing.lease = Some(LeaseTiming::default().with(|lease| lease.clock_drift_ppm = drift_ppm));
+    });
+                let (voters, none) = (BTreeSet::from([ME, TWO, THREE]), BTreeSet::new());
+                let quorums = Quorums::new(&voters, &none);
+                let mut lease = Lease::new(&settings, ME, quorums);
+                let mut grant = LeaseGrant::recovered(&settings, Duration::ZERO, false, MonoTime::default());
+                lease.round_started(1, MonoTime::from_micros(leader_clock(0.0)));
+                let heard = MonoTime::from_micros(voter_clock(delay_micros));
+                grant.grant(ME, heard);
+                lease.record_grant((TWO, 1), grant.duration(heard), ME, quorums);
+                let truth = delay_micros.max(part * timeout_micros as f64);
+                let holds = lease.is_valid(MonoTime::from_micros(leader_clock(truth)));
+                prop_assert!(!holds || grant.blocks_vote_for(THREE, MonoTime::from_micros(voter_clock(truth))));
+            }
 
-        /// The worst case: the fastest voter and the slowest leader.
-        #[test]
-        fn the_lease_is_at_most_a_microsecond_shorter_than_necessary(timeout_micros in 1_000_u64..10_000_000, drift_ppm in 0_u32..200_000) {
-            let drift = f64::from(drift_ppm) / 1e6;
-            let lease = usable_duration(Duration::from_micros(timeout_micros), drift_ppm).as_micros() as f64;
-            let (lease_end, voter) = (lease / (1.0 - drift), (timeout_micros as f64 - 1.0) / (1.0 + drift));
-            prop_assert!(lease_end <= voter + 1e-3);
-            prop_assert!(voter - lease_end <= 1.0 / (1.0 - drift) + 1e-3, "the lease is more than a microsecond too short");
+            /// The worst case: the fastest voter and the slowest leader.
+            #[test]
+            fn the_lease_is_at_most_a_microsecond_shorter_than_necessary(timeout_micros in 1_000_u64..10_000_000, drift_ppm in 0_u32..200_000) {
+                let drift = f64::from(drift_ppm) / 1e6;
+                let lease = usable_duration(Duration::from_micros(timeout_micros), drift_ppm).as_micros() as f64;
+                let (lease_end, voter) = (lease / (1.0 - drift), (timeout_micros as f64 - 1.0) / (1.0 + drift));
+                prop_assert!(lease_end <= voter + 1e-3);
+                prop_assert!(voter - lease_end <= 1.0 / (1.0 - drift) + 1e-3, "the lease is more than a microsecond too short");
+            }
         }
-    }
 }

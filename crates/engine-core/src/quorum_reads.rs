@@ -348,7 +348,7 @@ mod tests {
             let response = |at: u64| (case / 4_u64.pow(at as u32)) % 4;
             // The value 3 stands for a missing report.
             let given: Vec<(NodeId, LogIndex)> =
-                (0..5).filter(|at| respond(*at) < 3).map(|at| (NodeId(at + 1), LogIndex(respond(at)))).collect();
+                (0..5).filter(|at| response(*at) < 3).map(|at| (NodeId(at + 1), LogIndex(response(at)))).collect();
             let subsets = (0_u32..1 << given.len()).map(|subset| {
                 (0..given.len()).filter(|bit| subset & (1 << bit) != 0).map(|bit| given[bit].1).collect::<Vec<_>>()
             });

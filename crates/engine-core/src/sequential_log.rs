@@ -7,9 +7,10 @@
 //! It relies on log matching (Raft paper §5.3): an entry keeps the ballot of the leader that appended it, so two logs
 //! with the same [`LogId`] are equal up to it.
 
-use consensus_api::ballot_index::BallotIndex;
-use consensus_api::hard_state::{decode_ballot, encode_ballot};
-use consensus_api::{Ballot, EngineError, LogId, LogIndex, Recovered, SharedEntry, Write, WriteId};
+use consensus_api::{
+    Ballot, BallotIndex, EngineError, LogId, LogIndex, Recovered, SharedEntry, Write, WriteId, decode_ballot,
+    encode_ballot,
+};
 
 use crate::entry_cache::EntryCache;
 use crate::log_writer::LogWriter;

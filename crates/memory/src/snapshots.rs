@@ -34,6 +34,7 @@ type Rows = Vec<(u8, Vec<u8>, Vec<u8>)>;
 
 /// An error of [`MemorySnapshots`]. The tables are unchanged after every error.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum MemorySnapshotError {
     /// The simulated disk is full; see [`MemorySnapshots::set_full`].
     #[error("the disk is full; free some space, and the snapshot is retried")]

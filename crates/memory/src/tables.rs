@@ -11,8 +11,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::tables::Visit;
-use consensus_api::{StoreError, Table, TableBatch, TableRead, Tables};
+use consensus_api::{StoreError, Table, TableBatch, TableRead, Tables, Visit};
 use parking_lot::RwLock;
 
 /// The maximum number of unflushed batches. Beyond it, the oldest batch is persisted, as if a memtable were full.

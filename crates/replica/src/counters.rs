@@ -13,6 +13,7 @@ use crate::watchdog::ITERATIONS;
 
 /// A replica's counters since it started, and its current queue lengths.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct ReplicaCounts {
     /// Entries that the state machine has applied. Entries covered by an installed snapshot do not count.
     pub applied_entries: u64,

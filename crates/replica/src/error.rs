@@ -3,14 +3,14 @@
 use std::fmt;
 use std::sync::Arc;
 
-use consensus_api::store::REPLACE_NODE;
-use consensus_api::{EngineError, LogIndex, NodeId, StoreError};
+use consensus_api::{EngineError, LogIndex, NodeId, REPLACE_NODE, StoreError};
 
 /// A [`StoreError`] that several waiting requests share.
 pub type PartError = Arc<StoreError>;
 
 /// The reason why a replica failed to start.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum ReplicaError {
     /// The log store could not be recovered or trimmed.
     #[error("log: {0}")]
@@ -94,6 +94,7 @@ pub enum FatalError {
 
 /// What differs between two replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Difference {
     /// The replicas have applied different entries.
     Entries,
@@ -103,6 +104,7 @@ pub enum Difference {
 
 /// A difference between this replica and another voter, because of which this replica has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub struct Divergence {
     /// What differs.
     pub difference: Difference,

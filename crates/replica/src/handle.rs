@@ -299,8 +299,10 @@ impl ReplicatedLog for Replica {
     fn status(&self) -> ReplicaStatus {
         let StatusSnapshot { engine, applied_index, snapshot_index, .. } = self.shared.read();
         let engine_name = self.engines.in_era(engine.ballot.era()).name;
-        let (node, stalls) = (self.node, self.shared.watchdog.stalls());
-        ReplicaStatus { engine_name, node, engine, applied_index, snapshot_index, stalls }
+        let mut status = ReplicaStatus::new(engine_name, self.node, engine);
+        (status.applied_index, status.snapshot_index) = (applied_index, snapshot_index);
+        status.stalls = self.shared.watchdog.stalls();
+        status
     }
 
     async fn wait_until(&self, predicate: StatusPredicate<'_>) -> Result<ReplicaStatus, RequestError> {

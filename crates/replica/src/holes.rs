@@ -3,8 +3,7 @@
 //! A running node also replaces entries that a later leader has overruled. Such entries are not counted here, because
 //! the node never applies them: they only hold its commit index back.
 
-use consensus_api::ballot_index::{BallotIndex, BallotRange};
-use consensus_api::{LogIndex, Write};
+use consensus_api::{BallotIndex, BallotRange, LogIndex, Write};
 
 /// The maximum number of ranges that [`Holes`] lists.
 const RANGES_MAX: usize = 64;

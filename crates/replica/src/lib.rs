@@ -85,8 +85,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc as threads;
 use std::thread::JoinHandle;
 
-use consensus_api::identity::StoreStart;
-use consensus_api::{Engine, EngineConfig, LogIndex, LogRead, Membership, MonoTime, StoreError, StoreIdent, Transport};
+use consensus_api::{
+    Engine, EngineConfig, LogIndex, LogRead, Membership, MonoTime, StoreError, StoreIdent, StoreStart, Transport,
+};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 

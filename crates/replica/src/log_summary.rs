@@ -7,8 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::ballot_index::BallotRange;
-use consensus_api::{Ballot, EngineName, EngineSet, LogIndex, Membership, MonoTime, NodeId};
+use consensus_api::{Ballot, BallotRange, EngineName, EngineSet, LogIndex, Membership, MonoTime, NodeId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -92,8 +91,7 @@ impl PeerLogs {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::ballot_index::BallotIndex;
-    use consensus_api::{Member, StoreId};
+    use consensus_api::{BallotIndex, Member, StoreId};
 
     use consensus_api::{EngineInfo, Era};
 

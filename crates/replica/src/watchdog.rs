@@ -102,7 +102,11 @@ impl Watchdog {
 
     pub(crate) fn stalls(&self) -> Stalls {
         let now = clock::now();
-        Stalls { engine: self.engine.elapsed(now), disk: self.disk.elapsed(now), applier: self.applier.elapsed(now) }
+        let mut stalls = Stalls::default();
+        stalls.engine = self.engine.elapsed(now);
+        stalls.disk = self.disk.elapsed(now);
+        stalls.applier = self.applier.elapsed(now);
+        stalls
     }
 }
 
@@ -126,7 +130,7 @@ mod tests {
         let watchdog = Watchdog::default();
         assert_eq!(watchdog.stalls(), Stalls::default());
         watchdog.disk.set(Some(clock::now() - Duration::from_secs(5)));
-        let Stalls { engine, disk, applier } = watchdog.stalls();
+        let Stalls { engine, disk, applier, .. } = watchdog.stalls();
         assert!(disk >= Duration::from_secs(5) && (engine, applier) == Default::default());
         watchdog.disk.set(None);
         assert_eq!(watchdog.stalls(), Stalls::default());

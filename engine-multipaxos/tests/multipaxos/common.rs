@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use consensus_api::OptionValue;
-use consensus_api::ballot_index::BallotIndex;
-use consensus_api::{Ballot, Input, LogId, LogIndex, Membership, Role, SharedEntry};
+use consensus_api::{Ballot, BallotIndex, Input, LogId, LogIndex, Membership, Role, SharedEntry};
 use engine_multipaxos::MultiPaxosProtocol;
 use engine_multipaxos::message::{
     Accept, Accepted, Heartbeat, HeartbeatReply, LearnRequest, Learned, Message, Prepare, Promise, Wanted,

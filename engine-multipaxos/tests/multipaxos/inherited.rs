@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use consensus_api::ballot_index::BallotRange;
-use consensus_api::{Data, EngineConfig, EngineOption, Entry, Input, LogId, LogIndex, Payload, Role, SharedEntry};
+use consensus_api::{
+    BallotRange, Data, EngineConfig, EngineOption, Entry, Input, LogId, LogIndex, Payload, Role, SharedEntry,
+};
 use engine_multipaxos::message::{Heartbeat, Message, PreVote, Prepare, Wanted};
 use engine_multipaxos::options::{CHOSEN_BY_PROMISES, PROMISE_RANGES};
 

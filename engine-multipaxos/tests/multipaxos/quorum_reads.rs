@@ -1,8 +1,7 @@
 //! Quorum reads, which need no leader.
 
 use crate::common::*;
-use consensus_api::engine::encode_ballot;
-use consensus_api::{Engine, Input, LogId, LogIndex, Payload, ReadMode, ReadReady, Rejection, Role};
+use consensus_api::{Engine, Input, LogId, LogIndex, Payload, ReadMode, ReadReady, Rejection, Role, encode_ballot};
 use engine_multipaxos::message::{Learned, Message, ReadQuery, ReadReport, Wanted};
 
 fn read(node: &mut PaxosNode, sequence: u64) {

@@ -1,8 +1,7 @@
 //! Replication, learning, memory and recovery. `shared_rules.rs` has the rules that Raft shares.
 
 use crate::common::*;
-use consensus_api::engine::encode_ballot;
-use consensus_api::{Engine, EngineError, LogIndex, MonoTime, Role};
+use consensus_api::{Engine, EngineError, LogIndex, MonoTime, Role, encode_ballot};
 use engine_multipaxos::MultiPaxos;
 use engine_multipaxos::message::{AcceptQuery, AcceptReport, Message, Nack};
 

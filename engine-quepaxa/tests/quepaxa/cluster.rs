@@ -6,7 +6,7 @@ use consensus_api::{EngineConfig, LogIndex, Membership, OptionValue, Payload, Pr
 use engine_core::EngineMessage;
 use engine_quepaxa::QuePaxaProtocol;
 use engine_quepaxa::options::{HEDGING_DELAY_US, REPLACE_SLOW_LEADER};
-use testkit::node::{Disk, QuePaxaNode, config, voters};
+use testkit::node::{Disk, ProtocolNode, config, voters};
 
 /// The hedging delay, unless a test sets another.
 pub(crate) const DELAY_MS: u64 = 20;
@@ -15,7 +15,7 @@ pub(crate) const DELAY_MS: u64 = 20;
 type Loss<M> = Box<dyn Fn(u64, &M) -> bool>;
 
 pub(crate) struct Cluster<P: Protocol = QuePaxaProtocol> {
-    nodes: BTreeMap<u64, QuePaxaNode<P>>,
+    nodes: BTreeMap<u64, ProtocolNode<P>>,
     /// The nodes that are not stepped. They keep their state, and their messages are lost.
     pub(crate) off: BTreeSet<u64>,
     /// The pairs of nodes without a link, with the lower id first.
@@ -45,7 +45,7 @@ impl<P: Protocol> Cluster<P> {
             config.options.set(&HEDGING_DELAY_US, OptionValue::Number(DELAY_MS * 1000));
             config.options.set(&REPLACE_SLOW_LEADER, OptionValue::Bool(false));
             tune(&mut config);
-            (id, QuePaxaNode::<P>::on(config, founders.clone(), Disk::default()))
+            (id, ProtocolNode::<P>::on(config, founders.clone(), Disk::default()))
         };
         let nodes = founders.members.keys().map(|id| node(id.0)).collect();
         let mut cluster = Cluster {
@@ -60,11 +60,11 @@ impl<P: Protocol> Cluster<P> {
         cluster
     }
 
-    pub(crate) fn node(&mut self, id: u64) -> &mut QuePaxaNode<P> {
+    pub(crate) fn node(&mut self, id: u64) -> &mut ProtocolNode<P> {
         self.nodes.get_mut(&id).unwrap()
     }
 
-    pub(crate) fn into_node(mut self, id: u64) -> QuePaxaNode<P> {
+    pub(crate) fn into_node(mut self, id: u64) -> ProtocolNode<P> {
         self.nodes.remove(&id).unwrap()
     }
 

@@ -17,8 +17,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::entry::size_bytes;
-use consensus_api::{Limits, LogIndex};
+use consensus_api::{Limits, LogIndex, total_size_bytes};
 
 use crate::message::Append;
 
@@ -36,7 +35,7 @@ impl EarlyAppends {
         let range = (append.prev.index, append.last_index());
         let has_capacity = self.appends.len() < limits.inflight_messages_max && self.bytes < limits.inflight_bytes_max;
         if has_capacity && !self.appends.contains_key(&range) {
-            self.bytes += size_bytes(&append.entries);
+            self.bytes += total_size_bytes(&append.entries);
             self.appends.insert(range, append);
         }
         self.appends.contains_key(&range)
@@ -45,7 +44,7 @@ impl EarlyAppends {
     /// Removes and returns an append that continues a log which equals the leader's up to `verified`.
     pub(crate) fn take_next(&mut self, verified: LogIndex) -> Option<Append> {
         let append = self.appends.first_entry().filter(|first| first.key().0 <= verified)?.remove();
-        self.bytes -= size_bytes(&append.entries);
+        self.bytes -= total_size_bytes(&append.entries);
         Some(append)
     }
 

@@ -45,8 +45,8 @@ fn early_appends_are_dropped_with_the_term() {
 
 #[test]
 fn early_appends_are_bounded_in_messages_and_bytes() {
-    let few = Limits { inflight_messages_max: 2, ..Limits::default() };
-    let small = Limits { inflight_bytes_max: 2 * entry(1, 1, 1).size_bytes(), ..Limits::default() };
+    let few = Limits::default().with(|limits| limits.inflight_messages_max = 2);
+    let small = Limits::default().with(|limits| limits.inflight_bytes_max = 2 * entry(1, 1, 1).size_bytes());
     for limits in [few, small] {
         let mut node = RaftNode::on(EngineConfig { limits, ..config(2) }, voters(&[1, 2, 3]), Disk::default());
         assert_eq!(kept(&mut node, &[2, 2, 3, 4]), [true, true, true, false]);
@@ -88,7 +88,8 @@ fn exchange(node: &mut RaftNode, follower: &mut RaftNode) {
 #[test]
 fn only_the_gaps_are_sent_again_after_one_heartbeat_interval() {
     for inflight_messages_max in [5, 100] {
-        let (mut node, mut follower) = with_two_gaps(Limits { inflight_messages_max, ..Limits::default() });
+        let (mut node, mut follower) =
+            with_two_gaps(Limits::default().with(|limits| limits.inflight_messages_max = inflight_messages_max));
         node.tick(10);
         exchange(&mut node, &mut follower);
         assert_eq!(appends_to_2(&mut node), [(2, 2), (5, 5)]);

@@ -332,7 +332,7 @@ fn recovery_rejects_an_inconsistent_disk() {
     let mut decreasing = consistent();
     decreasing.entries.insert(LogIndex(3), entry(3, 1, 9));
     let mut ahead = consistent();
-    ahead.hard_state = Some(consensus_api::engine::encode_ballot(ballot(1, 0)));
+    ahead.hard_state = Some(consensus_api::encode_ballot(ballot(1, 0)));
     let mut beyond = consistent();
     beyond.commit = LogIndex(4);
     for (what, disk) in [

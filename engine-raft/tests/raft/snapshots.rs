@@ -1,7 +1,6 @@
 //! Log compaction: trimming, snapshots for peers, and installed snapshots.
 
-use consensus_api::engine::encode_ballot;
-use consensus_api::{Engine, Input, LogId, LogIndex, LogTime, NodeId, Role, SendSnapshot};
+use consensus_api::{Engine, Input, LogId, LogIndex, LogTime, NodeId, Role, SendSnapshot, encode_ballot};
 use engine_core::EngineMessage;
 use engine_raft::Raft;
 use engine_raft::message::{AppendOutcome, AppendReply, Conflict, Message, Nack};

@@ -31,7 +31,10 @@ async fn main() -> Result<(), BoxError> {
 
     let node = Builder::new(NodeId(id.parse()?), engine, Security::Development)
         .peers((1..).map(NodeId).zip(addresses))
-        .snapshots(SnapshotSettings { entries: 100, tail_entries: 10, ..SnapshotSettings::default() })
+        .snapshots(SnapshotSettings::default().with(|settings| {
+            settings.entries = 100;
+            settings.tail_entries = 10;
+        }))
         .start(directory, Counter::default())
         .await
         .map_err(|error| error.to_string())?;

@@ -14,11 +14,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use consensus_api::hard_state::{decode_ballot, encode_ballot};
 use consensus_api::{
     Ballot, EngineConfig, EngineError, EngineInfo, EngineStatus, Entries, Entry, Lane, Leadership, LogIndex, LogRead,
     LogReadId, LogTime, Membership, MonoTime, NodeId, Outgoing, Payload, Protocol, ProtocolInput, ProtocolOutput,
-    ReadState, Recovered, Rejection, Role, SendSnapshot, SharedEntry, WriteId,
+    ReadState, Recovered, Rejection, Role, SendSnapshot, SharedEntry, WriteId, decode_ballot, encode_ballot,
 };
 use engine_core::ProtocolEngine;
 use engine_core::entry_cache::EntryCache;

@@ -25,11 +25,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 
-use consensus_api::random::SeededRandom;
 use consensus_api::{
     Ballot, EngineConfig, EngineError, EngineInfo, EngineStatus, Entry, Leadership, LogIndex, LogReadId, LogTime,
     Membership, MonoTime, NodeId, Payload, Protocol, ProtocolInput, ProtocolOutput, Recovered, Rejection, Role,
-    WriteId,
+    SeededRandom, WriteId,
 };
 use engine_core::ProtocolEngine;
 use engine_core::sequential_log::SequentialLog;

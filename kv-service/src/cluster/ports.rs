@@ -5,7 +5,7 @@
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 
 use super::nodes::Nodes;
-use super::{ClusterArgs, HTTP_OFFSET, relay};
+use super::{ClusterArgs, HTTP_OFFSET};
 use crate::error::ServiceError;
 
 /// Fails with a list of all ports that the nodes or the relay cannot bind.

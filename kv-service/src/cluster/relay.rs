@@ -7,7 +7,7 @@
 //!   i dials j at   7100 + 10 i + j            given to node i with --peer
 //! ```
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::Ipv4Addr;
 
 use kv_relay::{LinkName, Relay, RelayConfig, RouteConfig};
 

@@ -14,9 +14,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use kv_cli::stop::{Stop, hang_ups};
+use kv_relay::duration;
 use tokio::signal::unix::Signal;
 use tokio::time::{Instant, sleep, sleep_until};
-use kv_relay::duration;
 
 use super::backup_retention::Retention;
 use crate::error::ServiceError;

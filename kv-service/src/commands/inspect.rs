@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
-use consensus_api::ballot_index::BallotRange;
-use consensus_api::store::REPLACE_NODE;
-use consensus_api::{AppliedMembership, Ballot, Era, LogIndex, Member, Membership, NodeId, StoreIdent};
+use consensus_api::{
+    AppliedMembership, Ballot, BallotRange, Era, LogIndex, Member, Membership, NodeId, REPLACE_NODE, StoreIdent,
+};
 use kv_cli::commands::display::hex;
 use kv_cli::commands::output;
 use kv_machine::{read_applied, schema};

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
-use consensus_api::random::SeededRandom;
+use consensus_api::SeededRandom;
 use kv_client::HttpError;
 use tempfile::TempDir;
 

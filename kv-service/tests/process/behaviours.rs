@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kv_client::{Client, KeyRange, Operation, Txn};
+use kv_relay::{Change, LinkPattern};
 use local_cluster::FailureKind::{Denied, NoSpace, TooLarge, Unknown};
 use local_cluster::{Access, Api, ApiClient, ApiWatch, Event, Failure, FailureKind, Write};
-use kv_relay::{Change, LinkPattern};
 
 use crate::etcd::PATIENT;
 use crate::harness::{Cluster, TIMEOUT, wait_for};

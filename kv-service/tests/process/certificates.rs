@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 use kv_client::{Client, ClientTls, HttpClient, HttpError, TlsFiles, WriteOptions};
-use transport_quic::{Authority, CertificateInfo, NodeTls};
 use kv_relay::{Change, LinkPattern};
+use transport_quic::{Authority, CertificateInfo, NodeTls};
 
 use crate::cli::{Ended, program, run};
 use crate::harness::{Cluster, TIMEOUT, wait_for};

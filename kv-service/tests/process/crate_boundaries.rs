@@ -166,8 +166,7 @@ fn crates_have_only_the_allowed_dependencies() {
     for (name, allowed, forbidden) in CRATES {
         for dependency in &ours[name].dependencies {
             let is_allowed = !ours.contains_key(short(&dependency.name))
-                || (dependency.kind == DependencyKind::Development
-                    && FOR_ALL_TESTS.contains(&short(&dependency.name)))
+                || (dependency.kind == DependencyKind::Development && FOR_ALL_TESTS.contains(&short(&dependency.name)))
                 || short(&dependency.name) == *name
                 || allowed.contains(&short(&dependency.name));
             assert!(is_allowed, "{name} must not depend on {}", dependency.name);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use consensus_api::random::SeededRandom;
+use consensus_api::SeededRandom;
 use futures_util::future::try_join_all;
 use kv_client::protocol::OptionValueReply;
 use linearizability::Outcome;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use consensus_api::random::SeededRandom;
+use consensus_api::SeededRandom;
 use linearizability::{CheckResult, Limits, Model, Operation, Outcome, check_with_retry, write_history};
 use local_cluster::{Access, Api, ApiClient, Worker, Workload};
 use tokio::task::JoinHandle;

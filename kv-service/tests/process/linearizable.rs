@@ -8,9 +8,9 @@
 
 use std::time::Duration;
 
-use consensus_api::random::SeededRandom;
-use linearizability::Outcome;
+use consensus_api::SeededRandom;
 use kv_relay::{Change, LinkPattern};
+use linearizability::Outcome;
 
 use crate::harness::{Cluster, QUICK_ELECTIONS};
 use crate::history_clients::{HistoryClients, check_history, choose_victim, count};

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use consensus_api::random::SeededRandom;
+use consensus_api::SeededRandom;
 use kv_client::protocol::{BallotReply, MembersReply};
 use linearizability::Outcome;
 

@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use consensus_api::random::SeededRandom;
+use consensus_api::SeededRandom;
 use power_loss::UnsyncedData;
 
 use crate::harness::POLL;

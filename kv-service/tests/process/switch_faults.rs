@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use consensus_api::random::SeededRandom;
+use consensus_api::SeededRandom;
 use kv_client::protocol::StatusReply;
+use kv_relay::{Change, LinkPattern};
 use linearizability::Outcome;
 use power_loss::UnsyncedData;
-use kv_relay::{Change, LinkPattern};
 
 use crate::harness::{Cluster, QUICK_ELECTIONS};
 use crate::history_clients::{HistoryClients, check_history, choose_victim, count};

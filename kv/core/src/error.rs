@@ -177,8 +177,8 @@ impl Error {
             RequestError::Unknown { waited_ms } => Error::Unavailable(format!(
                 "no quorum confirmed the read within {waited_ms} ms; retry, or read with consistency=stale"
             )),
-            RequestError::SnapshotFailed { .. } => Error::internal(error),
             RequestError::Stopped { .. } => Error::Stopping(error.to_string()),
+            _ => Error::internal(error),
         }
     }
 
@@ -187,11 +187,12 @@ impl Error {
     pub(crate) fn of_write(error: RequestError) -> Error {
         match error {
             RequestError::Rejected(_) | RequestError::SnapshotFailed { .. } => Error::of_read(error),
-            RequestError::Unknown { .. } | RequestError::Stopped { .. } => Unknown::Log(error).into(),
+            _ => Unknown::Log(error).into(),
         }
     }
 }
 
+#[deny(clippy::wildcard_enum_match_arm, reason = "every known rejection needs a code")]
 fn code_of(rejection: &Rejection) -> ErrorCode {
     match rejection {
         Rejection::NotLeader { .. } | Rejection::NoLeader | Rejection::NotReady => ErrorCode::NoLeader,
@@ -205,5 +206,6 @@ fn code_of(rejection: &Rejection) -> ErrorCode {
         Rejection::Busy => ErrorCode::TooBusy,
         Rejection::TooLarge { .. } => ErrorCode::TooLarge,
         Rejection::Unsupported { .. } | Rejection::NeedsMajorities { .. } => ErrorCode::Unsupported,
+        _ => ErrorCode::Internal,
     }
 }

@@ -9,11 +9,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use consensus_api::membership::VOID_REPLY;
 use consensus_api::{
     Applied, AppliedMembership, Ballot, ClusterId, Data, EngineInfo, EngineName, EngineSet, EngineStatus, Entry, Era,
     EventStream, InitialCluster, LogIndex, LogTime, Member, Membership, NodeId, Payload, ReadMode, Rejection,
-    ReplicaStatus, ReplicatedLog, RequestError, RequestId, Role, Stalls, StateMachine, StatusPredicate, StoreId,
+    ReplicaStatus, ReplicatedLog, RequestError, RequestId, Role, StateMachine, StatusPredicate, StoreId, VOID_REPLY,
 };
 use kv_api::protocol::MembersReply;
 use kv_api::{Batch, EngineCatalog, KvLimits};
@@ -104,7 +103,9 @@ fn initial_status(membership: Arc<Membership>) -> ReplicaStatus {
         progress: BTreeMap::new(),
     };
     let (engine_name, applied_index, snapshot_index) = (EngineName::new("raft"), LogIndex::ZERO, LogIndex::ZERO);
-    ReplicaStatus { engine_name, node: NodeId(1), engine, applied_index, snapshot_index, stalls: Stalls::default() }
+    let mut status = ReplicaStatus::new(engine_name, NodeId(1), engine);
+    (status.applied_index, status.snapshot_index) = (applied_index, snapshot_index);
+    status
 }
 
 fn settings() -> Settings {

@@ -6,11 +6,11 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use kv_relay::control::{self, Request};
+use kv_relay::{Change, LinkName, LinkPattern, LinkReport, Relay, RelayConfig, RelayError, RouteConfig, Share};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
-use kv_relay::control::{self, Request};
-use kv_relay::{Change, LinkName, LinkPattern, LinkReport, Relay, RelayConfig, RelayError, RouteConfig, Share};
 
 /// The time limit for every packet.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,9 +1,8 @@
 //! The errors of a node. Each message says what failed, the value, and what to do.
 
-use consensus_api::store::REPLACE_NODE;
 use consensus_api::{
-    ClusterId, EngineName, MemberError, NodeId, OptionError, Rejection, RequestError, SnapshotId, StoreId, StoreOwner,
-    WriteQuorum,
+    ClusterId, EngineName, MemberError, NodeId, OptionError, REPLACE_NODE, Rejection, RequestError, SnapshotId,
+    StoreId, StoreOwner, WriteQuorum,
 };
 use replica::{FatalError, ReplicaError};
 use transport_quic::{HandshakeRejection, TransportError};

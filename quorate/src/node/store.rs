@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::identity::StoreStart;
-use consensus_api::{NodeId, Store, StoreError};
+use consensus_api::{NodeId, Store, StoreError, StoreStart};
 
 /// A store that remembers the starts of its peers' stores, so that old copies of a data directory are recognised.
 ///

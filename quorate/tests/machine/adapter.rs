@@ -4,12 +4,13 @@ use std::ops::ControlFlow;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use memory::{MemorySnapshots, MemoryTables};
-use quorate::api::{
+use consensus_api::{
     AppliedState, Ballot, Data, Entry, LogIndex, LogTime, Member, Membership, Payload, RequestId, SnapshotStore,
     StateMachine, StoreId, Table, TableRead,
 };
-use quorate::machine::{Adapter, MachineError, Reader, read_applied};
+use memory::{MemorySnapshots, MemoryTables};
+use quorate::MachineError;
+use quorate::store::{Adapter, Reader, read_applied};
 use quorate::{BoxError, InMemoryStateMachine, NodeId, RequestError};
 
 /// Holds the last command, and replies with the one before.

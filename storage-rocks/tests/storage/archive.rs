@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use consensus_api::store::REPLACE_NODE;
-use consensus_api::{Data, Entry, LogId, LogIndex, LogStore, Payload, RequestId, ScrubStep, SharedEntry, Store, Write};
+use consensus_api::{
+    Data, Entry, LogId, LogIndex, LogStore, Payload, REPLACE_NODE, RequestId, ScrubStep, SharedEntry, Store, Write,
+};
 use storage_rocks::{RocksLog, RocksStore, StorageError};
 use testkit::log_store::{LogStoreFactory, WrittenPart, entry, put};
 

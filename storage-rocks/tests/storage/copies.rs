@@ -5,8 +5,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use consensus_api::identity::StoreStart;
-use consensus_api::{NodeId, Store, StoreId};
+use consensus_api::{NodeId, Store, StoreId, StoreStart};
 use power_loss::UnsyncedData;
 use storage_rocks::{RocksStore, StorageError};
 use tempfile::TempDir;

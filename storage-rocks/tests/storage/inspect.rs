@@ -5,10 +5,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use consensus_api::engine::encode_ballot;
 use consensus_api::{
     AppliedMembership, AppliedState, Ballot, Entry, LogId, LogIndex, LogStore, Member, Membership, NodeId, Payload,
-    RequestId, Store, StoreId, TableBatch, Tables, Write,
+    RequestId, Store, StoreId, TableBatch, Tables, Write, encode_ballot,
 };
 use engine_core::membership_log::MembershipLog;
 use storage_rocks::StorageError;

@@ -225,7 +225,7 @@ fn a_damaged_file_is_an_error_and_never_a_missing_entry() {
     let outcome = disk.open_log().and_then(|log| Ok(log.recover(NO_LIMIT)?));
     assert!(matches!(outcome, Err(StorageError::Rocks { .. })), "{outcome:?}");
     let message = outcome.unwrap_err().to_string();
-    assert!(message.ends_with(consensus_api::store::REPLACE_NODE) && !message.contains("restart"), "{message}");
+    assert!(message.ends_with(consensus_api::REPLACE_NODE) && !message.contains("restart"), "{message}");
     assert!(!inspect(&disk.path()).unwrap().damage.is_empty());
 }
 

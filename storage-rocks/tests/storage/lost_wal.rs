@@ -3,8 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use consensus_api::store::REPLACE_NODE;
-use consensus_api::{LogId, LogIndex, LogStore, ScrubStep, Store};
+use consensus_api::{LogId, LogIndex, LogStore, REPLACE_NODE, ScrubStep, Store};
 use testkit::log_store::{entry, put};
 
 use crate::disk::{Disk, length, truncate};

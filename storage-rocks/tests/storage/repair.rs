@@ -3,9 +3,10 @@
 use std::fs;
 use std::path::PathBuf;
 
-use consensus_api::engine::encode_ballot;
-use consensus_api::store::REPLACE_NODE;
-use consensus_api::{Ballot, LogId, LogIndex, LogStore, NodeId, SnapshotStore, Store, Table, TableRead, Write};
+use consensus_api::{
+    Ballot, LogId, LogIndex, LogStore, NodeId, REPLACE_NODE, SnapshotStore, Store, Table, TableRead, Write,
+    encode_ballot,
+};
 use storage_rocks::{RocksStore, StorageError, has_marked_tables};
 use testkit::log_store::{entry, put};
 

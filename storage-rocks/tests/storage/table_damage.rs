@@ -3,8 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use consensus_api::random::SeededRandom;
-use consensus_api::{SnapshotManifest, SnapshotStore, Store, Table, Tables, codec};
+use consensus_api::{SeededRandom, SnapshotManifest, SnapshotStore, Store, Table, Tables, codec};
 use storage_rocks::{RocksStore, StorageError, check_export, has_marked_tables, read_export};
 
 use crate::disk::{Disk, OPTIONS, files_of, invert, length, truncate};

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use consensus_api::SeededRandom;
 use consensus_api::codec::{self, CodecError};
-use consensus_api::random::SeededRandom;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -4,8 +4,7 @@
 //! engine stops on purpose if a message contradicts its log. So engines are stepped only with the messages that other
 //! engines have sent, and the input chooses the order, the losses, the duplicates and the crashes.
 
-use consensus_api::Engine;
-use consensus_api::random::SeededRandom;
+use consensus_api::{Engine, SeededRandom};
 use engine_core::{ProtocolEngine, Switchable};
 use engine_multipaxos::{MultiPaxos, MultiPaxosProtocol};
 use engine_quepaxa::{QuePaxa, QuePaxaProtocol};

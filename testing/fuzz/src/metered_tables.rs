@@ -3,8 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use consensus_api::tables::Visit;
-use consensus_api::{StoreError, Table, TableBatch, TableRead, Tables};
+use consensus_api::{StoreError, Table, TableBatch, TableRead, Tables, Visit};
 use memory::MemoryTables;
 
 /// Tables whose reads panic beyond a limit, so that a command with unbounded work fails at once.

@@ -6,7 +6,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use consensus_api::random::SeededRandom;
+use consensus_api::SeededRandom;
 
 use crate::client::{ApiClient, Write};
 use crate::history::Recorder;

@@ -33,8 +33,7 @@ mod workload;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::random::SeededRandom;
-use consensus_api::{MonoTime, NodeId, ReadMode, Rejection, RequestId};
+use consensus_api::{MonoTime, NodeId, ReadMode, Rejection, RequestId, SeededRandom};
 use exactly_once::DuplicateDetector;
 use keep_alive::KeepAlive;
 use kv_machine::{AUTH_CHANGED_REPLY, Item, KeyRange, Reply, SessionId};

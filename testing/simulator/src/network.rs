@@ -12,8 +12,7 @@ mod shapes;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::random::SeededRandom;
-use consensus_api::{Lane, MonoTime, NodeId};
+use consensus_api::{Lane, MonoTime, NodeId, SeededRandom};
 pub use delay::SpanUs;
 pub use shapes::Shape;
 

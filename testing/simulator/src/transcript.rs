@@ -7,8 +7,7 @@
 //!     2 → 1 Vote 1.1 granted               a sent message; a lost one is struck through
 //! ```
 
-use consensus_api::engine::decode_ballot;
-use consensus_api::{MonoTime, NodeId, ReadMode, Role, RoleChange, Write};
+use consensus_api::{MonoTime, NodeId, ReadMode, Role, RoleChange, Write, decode_ballot};
 
 use crate::checks::{SessionNews, StoreNews};
 use crate::faults::ResidualFault;

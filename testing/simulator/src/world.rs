@@ -35,10 +35,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::random::SeededRandom;
 use consensus_api::{
     Data, EngineConfig, EngineOptions, EngineStatus, Input, Limits, LogIndex, Member, Membership, MonoTime, NodeId,
-    OptionValue, RequestId, Role, StateMachine, StoreId, Timing, WriteQuorum,
+    OptionValue, RequestId, Role, SeededRandom, StateMachine, StoreId, Timing, WriteQuorum,
 };
 use engine_multipaxos::options::{IMMEDIATE_CHANGES, RECONFIGURATION_WINDOW};
 use replica::SnapshotSettings;

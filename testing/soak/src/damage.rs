@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use consensus_api::random::SeededRandom;
+use consensus_api::SeededRandom;
 
 /// Removes, halves or changes a file of the tables in `data_dir`, and describes the damage. The seed selects the file
 /// and the damage. The file is changed in place, so the snapshots that share it are damaged too.

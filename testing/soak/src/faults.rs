@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use kv_client::protocol::RoleReply;
+use kv_relay::{Change, LinkPattern};
 use power_loss::UnsyncedData;
 use rustix::process::Signal;
-use kv_relay::{Change, LinkPattern};
 
 use crate::BoxError;
 use crate::cluster::{Cluster, PERMANENT, clock_beside};

@@ -6,7 +6,7 @@
 use std::time::Duration;
 use std::{fmt, iter};
 
-use consensus_api::random::SeededRandom;
+use consensus_api::SeededRandom;
 use kv_relay::{Change, Share};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -53,7 +53,7 @@ const GRANT: Duration = Duration::from_millis(100);
 
 fn leasing(id: u64) -> EngineConfig {
     let mut config = config(id);
-    config.timing.lease = Some(LeaseTiming { clock_drift_ppm: 10_000 });
+    config.timing.lease = Some(LeaseTiming::default().with(|lease| lease.clock_drift_ppm = 10_000));
     config
 }
 

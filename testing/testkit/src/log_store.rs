@@ -14,10 +14,9 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::ballot_index::BallotRange;
 use consensus_api::{
-    Ballot, Data, EngineName, Entry, Epoch, LogId, LogIndex, LogStore, LogTime, Member, Membership, NodeId, Payload,
-    RecoveredLog, RequestId, Serial, SharedEntry, StoreError, StoreId, Write, WriteId,
+    Ballot, BallotRange, Data, EngineName, Entry, Epoch, LogId, LogIndex, LogStore, LogTime, Member, Membership,
+    NodeId, Payload, RecoveredLog, RequestId, Serial, SharedEntry, StoreError, StoreId, Write, WriteId,
 };
 
 /// A size limit above anything that a test writes.

@@ -11,12 +11,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::hard_state::encode_ballot;
 use consensus_api::{
     AppliedMembership, Ballot, Data, DuplicateFilter, Engine, EngineConfig, EngineStatus, Entry, Input, Limits, LogId,
     LogIndex, LogRead, LogTime, Member, Membership, MonoTime, NodeId, Outgoing, Payload, Protocol, ReadReady,
     Recovered, RecoveredLog, Rejected, Rejection, RequestId, Role, SendSnapshot, SharedEntry, StoreId, Timing, Write,
-    WriteId, WriteQuorum,
+    WriteId, WriteQuorum, encode_ballot,
 };
 use engine_core::forwarding::Forwarded;
 use engine_core::protocol_engine::{EngineMessage, ProtocolEngine};
@@ -429,13 +428,13 @@ impl<P: Protocol> ProtocolNode<P> {
 /// Returns a heartbeat interval of 10 ms and an election timeout of 100 ms, with pre-vote and check-quorum and without
 /// leases.
 pub fn timing() -> Timing {
-    Timing {
-        heartbeat_interval: Duration::from_millis(10),
-        election_timeout: Duration::from_millis(100),
-        pre_vote: true,
-        check_quorum: true,
-        lease: None,
-    }
+    Timing::default().with(|timing| {
+        timing.heartbeat_interval = Duration::from_millis(10);
+        timing.election_timeout = Duration::from_millis(100);
+        timing.pre_vote = true;
+        timing.check_quorum = true;
+        timing.lease = None;
+    })
 }
 
 /// Returns the configuration of node `id` at its first boot, with [`timing`], default limits and majority quorums.

@@ -14,8 +14,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use consensus_api::NodeId;
-use consensus_api::random::SeededRandom;
+use consensus_api::{NodeId, SeededRandom};
 use quinn::{Connection, ConnectionError};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;

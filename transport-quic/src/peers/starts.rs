@@ -10,8 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::NodeId;
-use consensus_api::identity::StoreStart;
+use consensus_api::{NodeId, StoreStart};
 use tokio::sync::watch;
 
 use crate::handshake_rejection::HandshakeRejection;

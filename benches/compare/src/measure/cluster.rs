@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use futures_util::future::try_join_all;
+use kv_relay::{Change, LinkName, Relay, RelayConfig, RouteConfig};
 use local_cluster::loopback;
 use measurements::BoxError;
 use power_loss::Disk;
 use tempfile::TempDir;
-use kv_relay::{Change, LinkName, Relay, RelayConfig, RouteConfig};
 
 use crate::hosts::{Host, Hosts, Request, Signal};
 use crate::plan::{Case, Event, Subject};

@@ -1,8 +1,8 @@
 //! The command lines of the nodes. Each node runs in a directory of its own, which holds its data.
 
+use kv_relay::LinkName;
 use measurements::BoxError;
 use power_loss::library_beside;
-use kv_relay::LinkName;
 
 use super::cluster::{Cluster, NodeProcess, Setup};
 use crate::hosts::Start;

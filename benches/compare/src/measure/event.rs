@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kv_client::protocol::{MemberRequest, MembersReply, StatusReply, SwitchRequest};
+use kv_relay::Change;
 use measurements::BoxError;
 use serde::de::IgnoredAny;
 use serde_json::json;
 use tokio::time::{interval, sleep, sleep_until};
-use kv_relay::Change;
 
 use super::cluster::Cluster;
 use crate::hosts::Signal;

@@ -11,12 +11,12 @@
 use std::time::{Duration, Instant};
 
 use kv_client::{HttpClient, HttpError, WriteOptions};
+use kv_relay::{LinkName, LinkPattern};
 use measurements::BoxError;
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
-use kv_relay::{LinkName, LinkPattern};
 
 use super::Violation;
 use super::cluster::Cluster;

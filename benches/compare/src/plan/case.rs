@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use kv_client::protocol::OptionValueReply;
-use serde::{Deserialize, Serialize};
 use kv_relay::Change;
+use serde::{Deserialize, Serialize};
 
 use super::{Kubernetes, Ranges, Subject};
 use crate::figure::Figure;

@@ -10,8 +10,7 @@ use benches::BoxError;
 use benches::puts::Puts;
 use benches::replicas::{Replicas, Settings};
 use clap::Args;
-use consensus_api::random::SeededRandom;
-use consensus_api::{LeaseTiming, ReadMode, ReplicatedLog, Timing};
+use consensus_api::{LeaseTiming, ReadMode, ReplicatedLog, SeededRandom, Timing};
 use hdrhistogram::Histogram;
 use tokio::task::JoinSet;
 
@@ -60,7 +59,7 @@ impl Reads {
             let mut settings = Settings::of(engine)?;
             let modes = kv_service::engines::catalog().info(settings.engine).map_or(&[][..], |engine| engine.reads);
             let lease = modes.contains(&ReadMode::Lease).then(LeaseTiming::default);
-            settings.timing = Timing { lease, ..Timing::default() };
+            settings.timing = Timing::default().with(|timing| timing.lease = lease);
             let cluster = Replicas::bootstrap(settings, &directory.join(engine), self.nodes).await?;
             let puts = Puts { keys: KEYS, value_bytes: VALUE_BYTES, in_flight: 64 };
             puts.write(&cluster.leader_log().await?, KEYS).await?;

@@ -88,7 +88,10 @@ impl Restart {
     /// start.
     pub(crate) fn timing() -> Timing {
         let election_timeout = Duration::from_millis(2);
-        Timing { election_timeout, heartbeat_interval: election_timeout / 2, ..Timing::default() }
+        Timing::default().with(|timing| {
+            timing.election_timeout = election_timeout;
+            timing.heartbeat_interval = election_timeout / 2;
+        })
     }
 
     /// With snapshots, the time to start must not grow with the log.
@@ -183,7 +186,10 @@ impl Transfer {
         let bytes_per_second = if self.in_flight == 0 { u64::MAX } else { defaults.bytes_per_second };
         // Without a tail of the log, the node that was down needs the snapshot.
         let transfer = TransferSettings { bytes_per_second, keep_log_for: Duration::ZERO, ..defaults };
-        let snapshots = SnapshotSettings { tail_entries: 0, transfer, ..SnapshotSettings::on_demand() };
+        let snapshots = SnapshotSettings::on_demand().with(|settings| {
+            settings.tail_entries = 0;
+            settings.transfer = transfer;
+        });
         let mut cluster = Replicas::bootstrap(Settings { snapshots, ..Settings::of(engine)? }, directory, 3).await?;
         println!("{engine}, 3 nodes, {} MiB of tables", self.mib);
         for _ in 0..self.rounds {

@@ -2,7 +2,7 @@
 //!
 //! A command may be committed several times, because its origin gives it to each new leader, or because a protocol that
 //! [appends at any node](consensus_api::EngineInfo::appends_at_any_node) proposes it in several slots. This module
-//! replaces every copy but the first by a no-op before the state machine sees it ([`consensus_api::hedged`]).
+//! replaces every copy but the first by a no-op before the state machine sees it ([`consensus_api::DuplicateFilter`]).
 //!
 //! A command is kept until it is committed, so only the end of an era can lose it. A command that is not among the
 //! era's entries is then rejected, and its client need not wait for a timeout.

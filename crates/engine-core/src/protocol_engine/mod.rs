@@ -19,7 +19,7 @@ mod requests;
 
 use consensus_api::{
     Ballot, Effects, Engine, EngineConfig, EngineError, EngineOption, EngineSet, EngineStatus, Era, Input, Leadership,
-    LogIndex, MonoTime, Outgoing, Payload, Protocol, ProtocolInput, ProtocolOutput, Recovered, RoleChange, options,
+    LogIndex, MonoTime, Outgoing, Payload, Protocol, ProtocolInput, ProtocolOutput, Recovered, RoleChange,
 };
 use serde::{Deserialize, Serialize};
 
@@ -37,7 +37,7 @@ use crate::probe::{Probe, Reports};
 
 /// The options that every protocol has.
 const SHARED_OPTIONS: &[EngineOption] =
-    &[options::UNCOMMITTED_ENTRIES_MAX, options::INFLIGHT_MESSAGES_MAX, SLOW_DISK_HANDOVER];
+    &[consensus_api::UNCOMMITTED_ENTRIES_MAX, consensus_api::INFLIGHT_MESSAGES_MAX, SLOW_DISK_HANDOVER];
 
 /// The messages between the nodes of an engine.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -96,7 +96,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
     const ENGINES: EngineSet = EngineSet::new(P::ENGINES).with_shared_options(SHARED_OPTIONS);
 
     fn recover(config: EngineConfig, recovered: Recovered, now: MonoTime) -> Result<Self, EngineError> {
-        let config = EngineConfig { limits: options::limits_with(config.limits, &config.options), ..config };
+        let config = EngineConfig { limits: consensus_api::limits_with(config.limits, &config.options), ..config };
         let (applied, compacted, log) = (recovered.applied.index, recovered.base.index, &recovered.log);
         if !Self::ENGINES.can_switch() && (recovered.membership.era > Era::FIRST || !log.stop_signs.is_empty()) {
             return Err(EngineError::Switched);

@@ -15,9 +15,9 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::entry::size_bytes;
 use consensus_api::{
     Entries, Lane, LogIndex, LogRead, LogReadId, MonoTime, NodeId, Outgoing, Protocol, SendSnapshot, SharedEntry,
+    total_size_bytes,
 };
 
 use super::{EraMessage, MessageOf, Switchable, Wanted};
@@ -103,7 +103,7 @@ impl<A: Protocol, B: Protocol, C: Protocol> Switchable<A, B, C> {
             self.log = log;
             return Some(std::mem::take(&mut catch_up.entries));
         }
-        if size_bytes(&catch_up.entries) > self.config.limits.uncommitted_bytes_max {
+        if total_size_bytes(&catch_up.entries) > self.config.limits.uncommitted_bytes_max {
             (catch_up.entries, catch_up.needs_snapshot) = (Vec::new(), true);
         }
         catch_up.request += 1;

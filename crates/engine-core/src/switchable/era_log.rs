@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use consensus_api::hard_state::encode_ballot;
 use consensus_api::{
     AppliedMembership, Ballot, DuplicateFilter, EngineError, Entries, Era, LogId, LogIndex, LogTime, Membership,
-    NodeId, Payload, Recovered, RecoveredLog,
+    NodeId, Payload, Recovered, RecoveredLog, encode_ballot,
 };
 
 use crate::membership_log::MembershipLog;

@@ -19,11 +19,11 @@ mod running;
 
 use std::sync::Arc;
 
-use consensus_api::hard_state::decode_ballot;
 use consensus_api::{
     AppliedMembership, Ballot, EngineConfig, EngineError, EngineInfo, EngineName, EngineSet, EngineStatus, Era,
     Leadership, LogId, LogIndex, LogTime, Membership, MonoTime, NodeId, Payload, Protocol, ProtocolInput,
     ProtocolOutput, ReadMode, Recovered, Rejection, RequestId, Role, SharedEntry, Write, WriteId, WriteQuorum,
+    decode_ballot,
 };
 
 use self::catch_up::{CatchUp, LaggingPeers};

@@ -15,9 +15,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::membership::VOID_REPLY;
 use consensus_api::{
-    Applied, LogIndex, Membership, ReadMode, Rejection, ReplicatedLog, RequestError, membership_change,
+    Applied, LogIndex, Membership, ReadMode, Rejection, ReplicatedLog, RequestError, VOID_REPLY, membership_change,
 };
 use tokio::time::{Instant, timeout_at};
 

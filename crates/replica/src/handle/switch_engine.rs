@@ -2,8 +2,7 @@
 //!
 //! The request names the engine, and changes nothing if that engine is already running. So it is safe to retry.
 
-use consensus_api::membership::VOID_REPLY;
-use consensus_api::{EngineName, Era, Rejection, RequestError};
+use consensus_api::{EngineName, Era, Rejection, RequestError, VOID_REPLY};
 use tokio::time::Instant;
 
 use crate::driver::Request;

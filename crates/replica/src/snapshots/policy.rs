@@ -13,6 +13,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// When to take snapshots, how much log to keep behind them, and how to transfer them.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct SnapshotSettings {
     /// Take a snapshot after this many entries.
     pub entries: u64,
@@ -37,6 +38,14 @@ impl Default for SnapshotSettings {
 }
 
 impl SnapshotSettings {
+    /// Returns these settings as `change` alters them. Use it in place of a struct expression, since later versions may
+    /// add fields.
+    #[must_use]
+    pub fn with(mut self, change: impl FnOnce(&mut SnapshotSettings)) -> SnapshotSettings {
+        change(&mut self);
+        self
+    }
+
     /// Returns settings that take snapshots only on request.
     pub fn on_demand() -> SnapshotSettings {
         SnapshotSettings { entries: u64::MAX, bytes: u64::MAX, ..SnapshotSettings::default() }

@@ -1,8 +1,7 @@
 //! Measures the entries that were applied before a restart, and that no snapshot covers. They count towards the next
 //! snapshot: otherwise a node that restarts often would never trim its log.
 
-use consensus_api::record::records;
-use consensus_api::{LogIndex, LogStore, StoreError};
+use consensus_api::{LogIndex, LogStore, StoreError, records};
 
 use super::SnapshotSettings;
 

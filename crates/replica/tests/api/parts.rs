@@ -112,7 +112,7 @@ impl Engine for Solo {
         Effects {
             connected_peers,
             write: self.writer.take(self.commit),
-            committed: record::records(&committed).collect(),
+            committed: consensus_api::records(&committed).collect(),
             reads_ready: reads.map(|id| ReadReady { id, index: self.commit }).collect(),
             rejected: std::mem::take(&mut self.rejected),
             snapshots: std::mem::take(&mut self.snapshots),

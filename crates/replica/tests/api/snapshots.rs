@@ -50,7 +50,7 @@ fn start(snapshots: SnapshotSettings) -> RunningReplica {
 }
 
 fn without_tail() -> SnapshotSettings {
-    SnapshotSettings { tail_entries: 0, ..SnapshotSettings::on_demand() }
+    SnapshotSettings::on_demand().with(|settings| settings.tail_entries = 0)
 }
 
 impl RunningReplica {
@@ -80,7 +80,7 @@ async fn until(what: &str, condition: impl Fn() -> bool) {
 
 #[tokio::test]
 async fn a_requested_snapshot_covers_all_acknowledged_writes_and_trims_the_log() {
-    let node = start(SnapshotSettings { tail_entries: 10, ..SnapshotSettings::on_demand() });
+    let node = start(SnapshotSettings::on_demand().with(|settings| settings.tail_entries = 10));
     node.put(50).await;
     node.tables.flush().unwrap();
     assert_eq!(node.replica.snapshot().await, Ok(LogIndex(50)));
@@ -105,7 +105,10 @@ async fn the_log_is_never_trimmed_past_the_persisted_index() {
 
 #[tokio::test]
 async fn automatic_snapshots_keep_the_log_short() {
-    let node = start(SnapshotSettings { entries: 100, tail_entries: 10, ..SnapshotSettings::default() });
+    let node = start(SnapshotSettings::default().with(|settings| {
+        settings.entries = 100;
+        settings.tail_entries = 10;
+    }));
     for _ in 0..20 {
         let last = node.put(50).await;
         node.tables.flush().unwrap();
@@ -122,10 +125,10 @@ async fn entries_from_before_a_restart_count_towards_the_next_snapshot() {
     node.replica.shutdown().await;
     node.replica.stopped().await.unwrap();
     let entries = node.log.read(LogIndex(1)..=LogIndex(50), usize::MAX).unwrap();
-    let bytes: u64 = record::records(&entries).map(|record| record.size_bytes() as u64).sum();
+    let bytes: u64 = consensus_api::records(&entries).map(|record| record.size_bytes() as u64).sum();
 
     let stores = (node.log.clone(), node.tables.clone(), node.store.clone());
-    let settings = SnapshotSettings { bytes: bytes + 1, ..without_tail() };
+    let settings = without_tail().with(|settings| settings.bytes = bytes + 1);
     let again = start_over(1, PairedTransport::pair().0, settings, stores);
     assert_eq!(again.put(1).await, LogIndex(51));
     until("a snapshot is taken", || again.replica.status().snapshot_index == LogIndex(51)).await;

@@ -6,8 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::random::SeededRandom;
-use consensus_api::*;
+use consensus_api::{SeededRandom, *};
 use replica::transfer::{TransferManager, TransferMessage, TransferSettings};
 
 /// Small chunks, so that a short snapshot has many; 20,000 bytes per second.

@@ -31,7 +31,7 @@ fn a_read_is_confirmed_by_the_configuration_of_the_next_slot() {
 fn a_lease_is_counted_by_the_configuration_of_the_next_slot() {
     let mut settings = config(1);
     settings.options.set(&RECONFIGURATION_WINDOW, OptionValue::Number(WINDOW));
-    settings.timing.lease = Some(LeaseTiming { clock_drift_ppm: 10_000 });
+    settings.timing.lease = Some(LeaseTiming::default().with(|lease| lease.clock_drift_ppm = 10_000));
     let mut node = PaxosNode::on(settings, members(&[1, 2, 3], &[4, 5]), Disk::default());
     let b = elect(&mut node);
     for learner in [4, 5] {
@@ -63,7 +63,7 @@ fn a_lease_is_counted_by_the_configuration_of_the_next_slot() {
 fn a_follower_with_a_grant_to_an_earlier_leader_promises_no_slots_until_it_expires() {
     let mut settings = config(4);
     settings.options.set(&RECONFIGURATION_WINDOW, OptionValue::Number(WINDOW));
-    settings.timing.lease = Some(LeaseTiming { clock_drift_ppm: 10_000 });
+    settings.timing.lease = Some(LeaseTiming::default().with(|lease| lease.clock_drift_ppm = 10_000));
     let mut node = PaxosNode::on(settings, members(&[1, 2, 3], &[4, 5, 6]), Disk::default());
     node.receive(1, heartbeat(ballot(1, 1), 0, 1));
     node.advance_clock(50);
@@ -83,7 +83,7 @@ fn a_follower_with_a_grant_to_an_earlier_leader_promises_no_slots_until_it_expir
 fn a_grant_to_an_earlier_leader_outlasts_a_restart() {
     let mut settings = config(4);
     settings.options.set(&RECONFIGURATION_WINDOW, OptionValue::Number(WINDOW));
-    settings.timing.lease = Some(LeaseTiming { clock_drift_ppm: 10_000 });
+    settings.timing.lease = Some(LeaseTiming::default().with(|lease| lease.clock_drift_ppm = 10_000));
     let mut node = PaxosNode::on(settings, members(&[1, 2, 3], &[4, 5, 6]), Disk::default());
     node.receive(1, heartbeat(ballot(1, 1), 0, 1));
     node.receive(2, heartbeat(ballot(2, 2), 0, 1));

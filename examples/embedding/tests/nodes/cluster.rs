@@ -4,10 +4,9 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate::transport_quic::{Authority, CertificateName};
-use quorate::{
-    BoxError, Builder, EngineFactory, InMemoryStateMachine, Node, NodeId, RequestError, Security, StartError,
-};
+use quorate::engine::EngineFactory;
+use quorate::transport::{Authority, CertificateName};
+use quorate::{BoxError, Builder, InMemoryStateMachine, Node, NodeId, RequestError, Security, StartError};
 use tempfile::TempDir;
 
 use crate::common::unique_address;

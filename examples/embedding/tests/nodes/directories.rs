@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
-use quorate::storage_rocks::StorageError;
-use quorate::{Builder, EngineFactory, MULTI_PAXOS, MemberError, MembershipError, NodeId, RAFT, StartError, StopError};
+use quorate::engine::EngineFactory;
+use quorate::store::StorageError;
+use quorate::{Builder, MULTI_PAXOS, MemberError, MembershipError, NodeId, RAFT, StartError, StopError};
 
 use crate::cluster::{Cluster, POLL_INTERVAL, Words, add, words};
 use crate::common::{unique_address, within_limit};

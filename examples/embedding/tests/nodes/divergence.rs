@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::{BoxError, Divergence, EngineFactory, FatalError, InMemoryStateMachine, Node, StartError, StopError};
+use quorate::engine::EngineFactory;
+use quorate::{BoxError, Divergence, FatalError, InMemoryStateMachine, Node, StartError, StopError};
 
 use crate::cluster::{Cluster, retry};
 

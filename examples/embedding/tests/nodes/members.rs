@@ -1,9 +1,12 @@
 //! Nodes join, move and leave.
 
-use quorate::api::{Role, StoreId, WriteQuorum};
+use quorate::WriteQuorum;
+use quorate::engine::EngineFactory;
+use quorate::engine::Role;
+use quorate::store::StoreId;
 use quorate::{
-    Builder, EngineFactory, JoinRequest, JoinTicket, MULTI_PAXOS, MemberError, MembershipError, Node, NodeId, RAFT,
-    ReplicatedLog, SnapshotSettings, StartError,
+    Builder, JoinRequest, JoinTicket, MULTI_PAXOS, MemberError, MembershipError, Node, NodeId, RAFT, ReplicatedLog,
+    SnapshotSettings, StartError,
 };
 
 use crate::cluster::{Cluster, POLL_INTERVAL, Words, add, until, words};
@@ -19,7 +22,7 @@ pub(crate) fn rejection(joined: Result<Node<Words>, StartError>) -> MembershipEr
 
 async fn a_node_joins_by_snapshot_votes_and_outlives_the_founder(engine: EngineFactory) {
     let cluster = Cluster::new(engine, 1);
-    let snapshots = SnapshotSettings { tail_entries: 0, ..SnapshotSettings::on_demand() };
+    let snapshots = SnapshotSettings::on_demand().with(|settings| settings.tail_entries = 0);
     let builder = cluster.builder(1).peers(cluster.founders.clone()).snapshots(snapshots);
     let one = builder.start(cluster.directory(1), Words::default()).await.unwrap();
     add(&one, "a").await;

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use quorate::api::{Store, StoreId, StoreOwner, WriteQuorum};
-use quorate::machine::read_applied;
-use quorate::memory::MemoryStore;
+use quorate::WriteQuorum;
+use quorate::store::MemoryStore;
+use quorate::store::read_applied;
+use quorate::store::{Store, StoreId, StoreOwner};
 use quorate::{Builder, NodeId, RAFT, Rejection, RequestError, Security, StartError};
 
 use crate::cluster::{Cluster, Words, add, words};

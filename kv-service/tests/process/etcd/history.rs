@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use consensus_api::random::SeededRandom;
+use consensus_api::SeededRandom;
 use etcd_proto::RangeResponse;
 use etcd_proto::kv_client::KvClient;
 use etcd_proto::response_op::Response;

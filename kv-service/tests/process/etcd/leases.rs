@@ -6,9 +6,9 @@ use bytes::Bytes;
 use etcd_proto::lock::lock_client::LockClient;
 use etcd_proto::lock::{LockRequest, UnlockRequest};
 use futures_util::future::join_all;
+use kv_relay::{Change, LinkPattern};
 use serde_json::{Value, json};
 use tonic::Status;
-use kv_relay::{Change, LinkPattern};
 
 use super::{Endpoint, PATIENT, base64};
 use crate::cli::Running;

@@ -6,12 +6,12 @@ use etcd_proto::LeaseKeepAliveRequest;
 use etcd_proto::lease_client::LeaseClient;
 use futures_util::stream;
 use kv_client::protocol::MembersReply;
+use kv_relay::{Change, LinkPattern};
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tonic::Status;
-use kv_relay::{Change, LinkPattern};
 
 use super::leases::{LONG_S, attach, grant, lock, remaining_s, try_lock, wait_for_key};
 use super::watch::Watch;

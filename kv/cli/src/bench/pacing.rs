@@ -17,11 +17,11 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
+use kv_relay::Timer;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand_distr::Exp1;
 use tokio::sync::Mutex;
-use kv_relay::Timer;
 
 /// An operation that was due within the measured time may start this long after it. The generator is always slightly
 /// late, and would otherwise report the last operations of a healthy cluster as not started.

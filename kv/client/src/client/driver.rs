@@ -18,8 +18,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use consensus_api::ClusterId;
-use consensus_api::random::SeededRandom;
+use consensus_api::{ClusterId, SeededRandom};
 use kv_api::SessionId;
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot, watch};
 

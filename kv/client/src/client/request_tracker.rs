@@ -22,7 +22,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-use consensus_api::random::SeededRandom;
+use consensus_api::SeededRandom;
 use kv_api::{Command, Reply, SessionId};
 
 use super::error::ClientError;

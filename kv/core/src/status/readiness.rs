@@ -54,7 +54,7 @@ impl Status {
 
 /// Returns an error message if the disk or the state machine has stalled for at least `min`.
 fn stall(stalls: Stalls, min: Duration) -> Option<String> {
-    let Stalls { engine: _, disk, applier } = stalls;
+    let Stalls { disk, applier, .. } = stalls;
     if disk >= min {
         let seconds = disk.as_secs();
         return Some(format!("this node's disk has not completed a write for {seconds} s; check the disk"));

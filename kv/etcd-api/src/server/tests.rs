@@ -308,7 +308,7 @@ async fn put_and_range_get_the_same_responses_with_and_without_the_generated_ser
         let (without_key, no_message) = ([0; PREFIX_BYTES], [0, 0, 0, 0, 1, 0]);
         for body in [&valid[..], &valid, &twice, &compressed, &valid[..valid.len() - 1], &without_key, &no_message, &[]]
         {
-            let response = async |node: &ServerFixture, request: http::request::Builder| {
+            let respond = async |node: &ServerFixture, request: http::request::Builder| {
                 let request = request.method("POST").uri(format!("/etcdserverpb.KV/{name}")).version(Version::HTTP_2);
                 let request = request.header(CONTENT_TYPE, "application/grpc");
                 let request = request.body(Body::new(Full::new(Bytes::copy_from_slice(body)))).unwrap();

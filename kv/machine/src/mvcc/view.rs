@@ -149,7 +149,8 @@ mod tests {
         let (key, revision) = (key.to_be_bytes().to_vec(), state.revision + 1);
         let before = state.get(&key).map(|indexed| (indexed.version + 1, indexed.create_revision));
         let (version, create_revision) = before.unwrap_or((1, revision));
-        let item = Item { value: Data::default(), version, create_revision, mod_revision: revision, session: None };
+        let item =
+            kv_api::Item { value: Data::default(), version, create_revision, mod_revision: revision, session: None };
         if exists || before.is_some() {
             state.push(Change { revision, key: key.into(), item: exists.then_some(item) }, 0);
         }

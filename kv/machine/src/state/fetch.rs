@@ -154,9 +154,8 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    use consensus_api::tables::Visit;
     use consensus_api::{
-        Ballot, Entry, LogIndex, LogTime, Payload, RequestId, StateMachine, Table, TableBatch, TableRead, Tables,
+        Ballot, Entry, LogIndex, LogTime, Payload, RequestId, StateMachine, Table, TableBatch, TableRead, Tables, Visit,
     };
     use kv_api::{Command, Expect, KeyRange};
     use memory::MemoryTables;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use consensus_api::membership::VOID_REPLY;
 use consensus_api::{
     AppliedMembership, Ballot, Entry, LogIndex, Membership, NodeId, Payload, RequestId, SnapshotStore, StateMachine,
+    VOID_REPLY,
 };
 use kv_machine::{Changes, KeyRange, KvError, RESTORED_REVISIONS_SKIPPED, ScanLimits, strip_cluster_state};
 

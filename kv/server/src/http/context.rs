@@ -16,11 +16,11 @@ use kv_api::{Command, Reply, Request as KvRequest, SessionTag};
 use kv_core::{Error, Service};
 use serde::Serialize;
 
+use super::deadline;
 use super::errors::ApiError;
 use super::memory::{self, BodyMemory, HeldBody};
 use super::query::Query;
 use super::sender;
-use super::{access, deadline};
 
 /// The maximum number of bytes of a rejected body that are read before the connection is closed.
 const DISCARDED_BYTES_MAX: usize = 64 << 20;

@@ -20,7 +20,7 @@ use super::context::{ApiResult, Context, SharedContext, write_response};
 use super::errors::ApiError;
 use super::query::{Query, decode};
 use super::sender;
-use super::{access, redirect, sessions};
+use super::{redirect, sessions};
 
 const VERSION: HeaderName = HeaderName::from_static(VERSION_HEADER);
 const REVISION: HeaderName = HeaderName::from_static(REVISION_HEADER);

@@ -14,7 +14,7 @@ use super::errors::ApiError;
 use super::memory::hold;
 use super::query::Query;
 use super::sender;
-use super::{access, redirect, sessions};
+use super::{redirect, sessions};
 
 const PARAMETERS: [&str; 6] =
     [PREFIX_PARAMETER, START_PARAMETER, END_PARAMETER, LIMIT_PARAMETER, CONSISTENCY_PARAMETER, REDIRECT_PARAMETER];

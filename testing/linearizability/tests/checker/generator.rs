@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::random::SeededRandom;
+use consensus_api::SeededRandom;
 use linearizability::{Action, Operation, Outcome};
 
 #[derive(Clone, Debug)]

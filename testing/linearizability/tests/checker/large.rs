@@ -1,7 +1,7 @@
 //! Large histories: correct ones are accepted within a limit on the visited states, and one wrong result among thousands is
 //! found.
 
-use consensus_api::random::SeededRandom;
+use consensus_api::SeededRandom;
 use linearizability::{Action, CheckResult, Limits, Model, Operation, Outcome, check};
 
 use super::generator::{self, Shape};

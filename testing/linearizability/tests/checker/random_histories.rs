@@ -1,6 +1,6 @@
 //! Compares the checker with the brute-force search on thousands of small histories.
 
-use consensus_api::random::SeededRandom;
+use consensus_api::SeededRandom;
 use linearizability::{Action, CheckResult, Limits, Model, Operation, Outcome, check};
 
 use super::brute_force;

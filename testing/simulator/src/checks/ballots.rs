@@ -4,8 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use consensus_api::engine::decode_ballot;
-use consensus_api::{Ballot, EngineStatus, LogIndex, NodeId, Write};
+use consensus_api::{Ballot, EngineStatus, LogIndex, NodeId, Write, decode_ballot};
 
 use super::{Families, Violation, violated};
 

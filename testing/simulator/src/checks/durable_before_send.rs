@@ -6,8 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::engine::decode_ballot;
-use consensus_api::{Ballot, LogIndex, LogStore, NodeId};
+use consensus_api::{Ballot, LogIndex, LogStore, NodeId, decode_ballot};
 
 use super::configurations::Configurations;
 use super::{Families, NodeDisk, Violation, violated};

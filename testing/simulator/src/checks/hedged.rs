@@ -4,8 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::hedged::PROCESSES_MAX;
-use consensus_api::{Entry, LogIndex, NodeId, Payload, RequestId, Serial};
+use consensus_api::{Entry, LogIndex, NodeId, PROCESSES_MAX, Payload, RequestId, Serial};
 
 use super::{Violation, violated};
 

@@ -13,8 +13,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use consensus_api::engine::encode_ballot;
-use consensus_api::{Data, LogStore, LogTime, Member, Membership, MonoTime, Payload, Role, WriteId};
+use consensus_api::{Data, LogStore, LogTime, Member, Membership, MonoTime, Payload, Role, WriteId, encode_ballot};
 use kv_machine::{Change, Item, KeyRange};
 
 use super::*;

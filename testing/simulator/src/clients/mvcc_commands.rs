@@ -1,7 +1,6 @@
 //! Draws random multi-version commands. They use few keys and few leases, so that they often conflict.
 
-use consensus_api::Data;
-use consensus_api::random::SeededRandom;
+use consensus_api::{Data, SeededRandom};
 use kv_machine::mvcc::{Command, Compare, DeleteRange, LeaseCommand, LeaseId, Op, Put, Range, Target, Txn};
 use kv_machine::{KeyRange, KvLimits, Relation};
 

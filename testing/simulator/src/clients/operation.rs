@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::Data;
-use consensus_api::random::SeededRandom;
+use consensus_api::{Data, SeededRandom};
 use kv_machine::mvcc::{self, Compare, DeleteRange, Op, Put, Target, Txn};
 use kv_machine::{Command, Expect, Item, KeyRange, Relation, Reply};
 use linearizability::{Action, Outcome};

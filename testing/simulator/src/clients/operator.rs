@@ -14,8 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use consensus_api::membership_change::next_step;
-use consensus_api::random::SeededRandom;
-use consensus_api::{Membership, MonoTime, NodeId, RequestId};
+use consensus_api::{Membership, MonoTime, NodeId, RequestId, SeededRandom};
 
 use crate::checks::Violation;
 use crate::protocol::Protocol;

@@ -7,8 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::random::SeededRandom;
-use consensus_api::{MonoTime, NodeId};
+use consensus_api::{MonoTime, NodeId, SeededRandom};
 use kv_machine::{AuthChange, AuthState, Batch, Command, Grant, User, UserRole};
 
 use super::ClientError;

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use consensus_api::MonoTime;
-use consensus_api::random::SeededRandom;
+use consensus_api::{MonoTime, SeededRandom};
 use kv_machine::{SessionId, SessionTag};
 
 #[derive(Debug)]

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::random::SeededRandom;
-use consensus_api::{MonoTime, NodeId};
+use consensus_api::{MonoTime, NodeId, SeededRandom};
 use kv_machine::{ChangePosition, KeyRange, ScanLimits};
 
 use crate::checks::Violation;

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use consensus_api::engine::decode_ballot;
-use consensus_api::{Ballot, LogId, LogIndex, RecoveredLog, SharedEntry, Write};
+use consensus_api::{Ballot, LogId, LogIndex, RecoveredLog, SharedEntry, Write, decode_ballot};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct DurableState {

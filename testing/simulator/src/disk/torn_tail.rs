@@ -10,7 +10,7 @@
 //! Each record holds its own number and the number of the last record that was synced before it was written. So
 //! recovery can tell a missing record that no node has acknowledged from a lost record that may have been acknowledged.
 
-use consensus_api::random::SeededRandom;
+use consensus_api::SeededRandom;
 
 use super::DiskError;
 

@@ -8,8 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use consensus_api::random::SeededRandom;
-use consensus_api::{Membership, NodeId, WriteQuorum};
+use consensus_api::{Membership, NodeId, SeededRandom, WriteQuorum};
 
 /// Why a disk is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

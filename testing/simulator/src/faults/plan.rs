@@ -328,7 +328,7 @@ impl fmt::Display for FaultPlan {
     }
 }
 
-fn one_of<T: Copy>(random: &mut consensus_api::random::SeededRandom, choices: &[T]) -> T {
+fn one_of<T: Copy>(random: &mut consensus_api::SeededRandom, choices: &[T]) -> T {
     choices[random.below(choices.len() as u64) as usize]
 }
 

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use consensus_api::NodeId;
-use consensus_api::random::SeededRandom;
+use consensus_api::{NodeId, SeededRandom};
 
 /// The fault that a node outside the repaired majority keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

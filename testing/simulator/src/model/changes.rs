@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use clap::ValueEnum;
-use consensus_api::membership::Member;
-use consensus_api::{LogIndex, Membership, NodeId, Payload, StoreId};
+use consensus_api::{LogIndex, Member, Membership, NodeId, Payload, StoreId};
 
 use crate::model::history::History;
 use crate::model::{Checkable, Scope};

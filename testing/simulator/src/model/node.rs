@@ -210,13 +210,13 @@ fn is_lowered<P: Checkable>(before: Ballot, after: Ballot) -> bool {
 
 /// Returns an engine configuration whose timeouts never expire, because elections are actions.
 fn config<P: Checkable>(node: NodeId, boot: u64, scope: &Scope) -> EngineConfig {
-    let timing = Timing {
-        heartbeat_interval: Duration::from_secs(1),
-        election_timeout: Duration::MAX,
-        pre_vote: false,
-        check_quorum: false,
-        lease: None,
-    };
+    let timing = Timing::default().with(|timing| {
+        timing.heartbeat_interval = Duration::from_secs(1);
+        timing.election_timeout = Duration::MAX;
+        timing.pre_vote = false;
+        timing.check_quorum = false;
+        timing.lease = None;
+    });
     let uses_majority = scope.bug == Some(Bug::DisjointQuorums) && node == NodeId(2);
     let write_quorum = WriteQuorum::from_size(scope.write_quorum.filter(|_| !uses_majority));
     let (limits, mut options) = (Limits::default(), EngineOptions::default());

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::random::SeededRandom;
+use consensus_api::SeededRandom;
 
 /// A range of durations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]

@@ -9,9 +9,7 @@
 use std::collections::BTreeSet;
 
 use clap::ValueEnum;
-use consensus_api::NodeId;
-use consensus_api::quorum::majority;
-use consensus_api::random::SeededRandom;
+use consensus_api::{NodeId, SeededRandom, majority};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, ValueEnum)]
 pub enum Shape {

@@ -1,7 +1,6 @@
 //! The phase of a run in which an [`ExpiryProbe`] measures a lease and a session in the repaired cluster.
 
-use consensus_api::NodeId;
-use consensus_api::random::SeededRandom;
+use consensus_api::{NodeId, SeededRandom};
 
 use super::run::{Run, RunError};
 use crate::clients::expiry_probe::{ExpiryProbe, STEP};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use consensus_api::random::SeededRandom;
 use consensus_api::{
-    EngineOption, EngineOptions, LeaseTiming, Limits, OptionKind, OptionValue, ReadMode, Timing, WriteQuorum,
+    EngineOption, EngineOptions, LeaseTiming, Limits, OptionKind, OptionValue, ReadMode, SeededRandom, Timing,
+    WriteQuorum,
 };
 use engine_multipaxos::options::RECONFIGURATION_WINDOW;
 use engine_quepaxa::options::HEDGING_DELAY_US;
@@ -289,7 +289,7 @@ impl Knobs {
             _ => random.below(3) == 0,
         };
         if has_leases {
-            self.lease = Some(LeaseTiming { clock_drift_ppm: bound_ppm });
+            self.lease = Some(LeaseTiming::default().with(|lease| lease.clock_drift_ppm = bound_ppm));
             self.drift_ppm_max = bound_ppm.into();
         }
         self.workload.reads = match profile {
@@ -337,13 +337,13 @@ impl Knobs {
             nodes: self.nodes,
             spare_nodes: self.spare_nodes,
             seed,
-            timing: Timing {
-                heartbeat_interval: election_timeout / u32::try_from(self.heartbeats).unwrap_or(1),
-                election_timeout,
-                pre_vote: self.pre_vote,
-                check_quorum: self.check_quorum,
-                lease: self.lease,
-            },
+            timing: Timing::default().with(|timing| {
+                timing.heartbeat_interval = election_timeout / u32::try_from(self.heartbeats).unwrap_or(1);
+                timing.election_timeout = election_timeout;
+                timing.pre_vote = self.pre_vote;
+                timing.check_quorum = self.check_quorum;
+                timing.lease = self.lease;
+            }),
             limits: self.limits.clone(),
             options: self.options.clone(),
             write_quorum: self.write_quorum,
@@ -373,11 +373,11 @@ fn snapshots(random: &mut SeededRandom, takes: bool, election_timeout_ms: u64) -
     let entries = one_of(random, [10, 20, 50, 200]);
     let bytes = one_of(random, [2_000, 100_000, u64::MAX]);
     let chunk_bytes: usize = one_of(random, [64, 500, 4000]);
-    SnapshotSettings {
-        entries: if takes { entries } else { u64::MAX },
-        bytes: if takes { bytes } else { u64::MAX },
-        tail_entries: one_of(random, [0, 0, 5, 50]),
-        transfer: TransferSettings {
+    SnapshotSettings::default().with(|settings| {
+        settings.entries = if takes { entries } else { u64::MAX };
+        settings.bytes = if takes { bytes } else { u64::MAX };
+        settings.tail_entries = one_of(random, [0, 0, 5, 50]);
+        settings.transfer = TransferSettings {
             chunk_bytes,
             window_bytes: chunk_bytes as u64 * one_of(random, [1, 4, 32]),
             bytes_per_second: one_of(random, [100_000, 64 << 20]),
@@ -386,8 +386,8 @@ fn snapshots(random: &mut SeededRandom, takes: bool, election_timeout_ms: u64) -
             sender_timeout: election_timeout * 4,
             cooldown: election_timeout,
             keep_log_for: election_timeout * 10,
-        },
-    }
+        };
+    })
 }
 
 /// The clients' read modes. Most runs use the default.
@@ -444,17 +444,17 @@ const ONE_ENTRY_BYTES: usize = 64;
 
 fn limits(random: &mut SeededRandom) -> Limits {
     let message_bytes_max = one_of(random, [ONE_ENTRY_BYTES, ONE_ENTRY_BYTES, 2000, 1 << 20]);
-    Limits {
-        message_bytes_max,
-        command_bytes_max: one_of(random, [250, 1 << 20, 1 << 20]),
-        inflight_bytes_max: one_of(random, [1000, 1 << 20]),
-        inflight_messages_max: one_of(random, [1, 4, 64]),
-        uncommitted_entries_max: one_of(random, [4, 64, 4096]),
-        uncommitted_bytes_max: one_of(random, [2000, 1 << 20]),
-        cache_bytes_max: one_of(random, [0, 1000, 1 << 20]),
-        unapplied_bytes_max: one_of(random, [200, 4000, 1 << 20]),
-        reads_max: one_of(random, [2, 64]),
-    }
+    Limits::default().with(|limits| {
+        limits.message_bytes_max = message_bytes_max;
+        limits.command_bytes_max = one_of(random, [250, 1 << 20, 1 << 20]);
+        limits.inflight_bytes_max = one_of(random, [1000, 1 << 20]);
+        limits.inflight_messages_max = one_of(random, [1, 4, 64]);
+        limits.uncommitted_entries_max = one_of(random, [4, 64, 4096]);
+        limits.uncommitted_bytes_max = one_of(random, [2000, 1 << 20]);
+        limits.cache_bytes_max = one_of(random, [0, 1000, 1 << 20]);
+        limits.unapplied_bytes_max = one_of(random, [200, 4000, 1 << 20]);
+        limits.reads_max = one_of(random, [2, 64]);
+    })
 }
 
 fn links(random: &mut SeededRandom) -> LinkFaults {

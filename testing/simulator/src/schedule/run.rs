@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use consensus_api::random::SeededRandom;
-use consensus_api::{Data, LogIndex, MonoTime, NodeId, ReadMode, RequestId};
+use consensus_api::{Data, LogIndex, MonoTime, NodeId, ReadMode, RequestId, SeededRandom};
 use engine_core::detector::LATENCY_SAMPLES;
 use kv_machine::mvcc::LEASE_TTL_S_MIN;
 use kv_machine::{Command, Expect};

@@ -3,7 +3,7 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-use consensus_api::{LeaseTiming, NodeId, ReadMode, Timing};
+use consensus_api::{LeaseTiming, NodeId, ReadMode};
 
 use super::ScriptError;
 use crate::world::{PacketFilter, SpanUs, WorldConfig};
@@ -248,12 +248,12 @@ impl Command {
         };
         let (nodes, spare_nodes) = (nodes.unwrap_or(3), spare_nodes.unwrap_or(0));
         let mut config = WorldConfig { nodes, spare_nodes, ..WorldConfig::default() };
-        config.timing = Timing {
-            pre_vote: pre_vote.unwrap_or(true),
-            check_quorum: check_quorum.unwrap_or(true),
-            lease: lease_ppm.map(|clock_drift_ppm| LeaseTiming { clock_drift_ppm }),
-            ..config.timing
-        };
+        config.timing = config.timing.with(|timing| {
+            timing.pre_vote = pre_vote.unwrap_or(true);
+            timing.check_quorum = check_quorum.unwrap_or(true);
+            timing.lease = lease_ppm
+                .map(|clock_drift_ppm| LeaseTiming::default().with(|lease| lease.clock_drift_ppm = clock_drift_ppm));
+        });
         if let Some(slots) = window {
             config = config.with_window(*slots);
         }

@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::membership::VOID_REPLY;
-use consensus_api::record::records;
-use consensus_api::{Input, LogIndex, NodeId, Payload, Record, SharedEntry, SnapshotManifest, StateMachine};
+use consensus_api::{
+    Input, LogIndex, NodeId, Payload, Record, SharedEntry, SnapshotManifest, StateMachine, VOID_REPLY, records,
+};
 
 use crate::checks::Violation;
 use crate::faults::plan::CrashPoint;

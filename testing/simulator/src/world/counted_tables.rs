@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use consensus_api::tables::Visit;
-use consensus_api::{StoreError, Table, TableBatch, TableRead, Tables};
+use consensus_api::{StoreError, Table, TableBatch, TableRead, Tables, Visit};
 use memory::MemoryTables;
 
 #[derive(Debug)]

@@ -7,8 +7,7 @@
 
 use std::time::Duration;
 
-use consensus_api::record::records;
-use consensus_api::{MonoTime, NodeId, Write};
+use consensus_api::{MonoTime, NodeId, Write, records};
 
 use crate::checks::Violation;
 use crate::protocol::Protocol;

@@ -11,10 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::codec::CodecError;
-use consensus_api::random::SeededRandom;
 use consensus_api::{
     Input, LogRead, LogStore, Membership, NodeId, Outgoing, Record, Rejected, RequestId, Role, RoleChange,
-    SendSnapshot, StateMachine, StoreId, Write, codec,
+    SeededRandom, SendSnapshot, StateMachine, StoreId, Write, codec,
 };
 use kv_machine::KvMachine;
 use replica::core::ActionHandler;

@@ -18,8 +18,7 @@ mod stalls;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use consensus_api::NodeId;
-use consensus_api::random::SeededRandom;
+use consensus_api::{NodeId, SeededRandom};
 
 use crate::checks::Violation;
 use crate::disk::DiskError;

@@ -5,11 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::identity::StoreStart;
-use consensus_api::record::records;
 use consensus_api::{
     EngineConfig, EngineStatus, LogIndex, LogRead, Membership, MonoTime, NodeId, RequestId, Role, SharedEntry,
-    SnapshotStore, StateMachine, StoreId, Tables, Write, WriteId, codec,
+    SnapshotStore, StateMachine, StoreId, StoreStart, Tables, Write, WriteId, codec, records,
 };
 use kv_machine::{Item, KvError, KvMachine, read_applied, schema};
 use memory::{MemorySnapshots, MemoryTables};

@@ -31,7 +31,10 @@ const PUT_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Returns a world in which node 3 is partitioned, and has missed this many puts of different keys.
 fn with_lagging_follower<P: MessageNames>(puts: usize, snapshots: SnapshotSettings) -> Sim<P> {
-    let limits = Limits { message_bytes_max: 4000, inflight_bytes_max: 32_000, ..Limits::default() };
+    let limits = Limits::default().with(|limits| {
+        limits.message_bytes_max = 4000;
+        limits.inflight_bytes_max = 32_000;
+    });
     let mut sim =
         Sim::<P>::running_with(WorldConfig { snapshots, limits, trace_max: 1_000_000, ..WorldConfig::default() });
     sim.campaign(ONE);
@@ -49,7 +52,10 @@ fn with_lagging_follower<P: MessageNames>(puts: usize, snapshots: SnapshotSettin
 fn snapshots(entries: u64, chunk_bytes: usize) -> SnapshotSettings {
     let frequent = frequent_snapshots(entries);
     let transfer = TransferSettings { chunk_bytes, window_bytes: 8 * chunk_bytes as u64, ..frequent.transfer };
-    SnapshotSettings { tail_entries: 10, transfer, ..frequent }
+    frequent.with(|settings| {
+        settings.tail_entries = 10;
+        settings.transfer = transfer;
+    })
 }
 
 /// Ends the partition. The links from these nodes to node 3 are slow from now on.

@@ -170,7 +170,7 @@ fn a_candidate_behind_the_snapshots_catches_up_before_it_leads() {
 /// Each page of node 2's promise holds one entry. After the first page, node 2 trims the entry that node 3 requests
 /// next.
 fn a_log_may_be_trimmed_between_a_promise_and_the_request_for_its_values() {
-    let limits = Limits { message_bytes_max: 64, ..Limits::default() };
+    let limits = Limits::default().with(|limits| limits.message_bytes_max = 64);
     let mut sim = Sim::<MultiPaxos>::with_short_logs(WorldConfig { limits, ..WorldConfig::default() });
     sim.isolate(THREE);
     for _ in 0..10 {

@@ -103,7 +103,10 @@ fn a_node_does_not_start_with_a_misplaced_record<P: MessageNames>() {
 
 /// Node 3 lags so far behind that the leader must read its log.
 fn with_a_follower_far_behind<P: MessageNames>() -> Sim<P> {
-    let limits = Limits { cache_bytes_max: 4096, message_bytes_max: 1024, ..Limits::default() };
+    let limits = Limits::default().with(|limits| {
+        limits.cache_bytes_max = 4096;
+        limits.message_bytes_max = 1024;
+    });
     let mut sim = Sim::running_with(WorldConfig { limits, ..WorldConfig::default() });
     sim.campaign(ONE);
     sim.run(1);

@@ -73,7 +73,7 @@ fn duplicate_votes_and_votes_of_an_earlier_epoch_are_not_counted<P: MessageNames
 /// must learn of the higher epoch.
 fn a_longer_log_and_a_higher_epoch_on_different_nodes_do_not_deadlock<P: MessageNames>() {
     for pre_vote in [true, false] {
-        let timing = Timing { pre_vote, ..Timing::default() };
+        let timing = Timing::default().with(|timing| timing.pre_vote = pre_vote);
         let mut sim = Sim::<P>::with(WorldConfig { timing, ..WorldConfig::default() });
         sim.campaign(ONE);
         sim.stabilize();
@@ -218,7 +218,7 @@ fn a_follower_that_can_only_receive_does_not_depose_the_leader<P: MessageNames>(
 /// Node 3 has campaigned twenty times without a connection. Its return costs at most two elections.
 fn a_returning_node_with_a_high_epoch_causes_at_most_two_elections<P: MessageNames>() {
     for (seed, pre_vote) in (0..SEEDS).flat_map(|seed| [(seed, true), (seed, false)]) {
-        let timing = Timing { pre_vote, ..Timing::default() };
+        let timing = Timing::default().with(|timing| timing.pre_vote = pre_vote);
         let mut sim = Sim::<P>::running_with(WorldConfig { seed, timing, ..WorldConfig::default() });
         sim.campaign(ONE);
         sim.run(1);

@@ -26,7 +26,7 @@ fn command(key: &str) -> Bytes {
 fn cluster<P: Protocol>(nodes: u64) -> World<P> {
     let links = LinkFaults { delay: SpanUs::new(100, 1000), ..LinkFaults::default() };
     let sync = SpanUs::new(100, 1000);
-    let snapshots = replica::SnapshotSettings { tail_entries: 0, ..replica::SnapshotSettings::on_demand() };
+    let snapshots = replica::SnapshotSettings::on_demand().with(|settings| settings.tail_entries = 0);
     let config = WorldConfig { nodes, links, sync, snapshots, trace_max: 2000, ..WorldConfig::default() };
     let mut world = World::new(config).expect("starts");
     world.campaign(ONE).expect("no violation");

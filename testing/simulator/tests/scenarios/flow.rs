@@ -83,10 +83,10 @@ fn a_follower_that_has_caught_up_gets_pipelined_entries<P: MessageNames>() {
 /// Clients keep proposing while both followers are down. The leader accepts proposals up to its limits, and commits
 /// them once it has a quorum again.
 fn the_log_stays_bounded_without_a_quorum<P: MessageNames>() {
-    let few = Limits { uncommitted_entries_max: 50, ..Limits::default() };
-    let small = Limits { uncommitted_bytes_max: 8 << 10, ..Limits::default() };
+    let few = Limits::default().with(|limits| limits.uncommitted_entries_max = 50);
+    let small = Limits::default().with(|limits| limits.uncommitted_bytes_max = 8 << 10);
     for (limits, check_quorum) in [(few.clone(), true), (few, false), (small, false)] {
-        let timing = Timing { check_quorum, ..Timing::default() };
+        let timing = Timing::default().with(|timing| timing.check_quorum = check_quorum);
         let mut sim = Sim::<P>::with(WorldConfig { limits, timing, ..WorldConfig::default() });
         sim.campaign(ONE);
         sim.stabilize();

@@ -21,8 +21,12 @@ scenarios! {
 
 /// Enables leases with this bound on clock drift.
 fn leased(clock_drift_ppm: u32) -> WorldConfig {
-    let lease = Some(LeaseTiming { clock_drift_ppm });
-    WorldConfig { timing: Timing { lease, ..Timing::default() }, trace_max: 1_000_000, ..WorldConfig::default() }
+    let lease = Some(LeaseTiming::default().with(|lease| lease.clock_drift_ppm = clock_drift_ppm));
+    WorldConfig {
+        timing: Timing::default().with(|timing| timing.lease = lease),
+        trace_max: 1_000_000,
+        ..WorldConfig::default()
+    }
 }
 
 /// A running cluster: node 1 leads with a lease and has acknowledged x.

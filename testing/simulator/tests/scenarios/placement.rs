@@ -1,7 +1,6 @@
 //! Leader priorities, and leaders with slow disks. Each scenario counts the changes of leader.
 
-use consensus_api::NodeId;
-use consensus_api::options::OptionValue;
+use consensus_api::{NodeId, OptionValue};
 use engine_core::SLOW_DISK_HANDOVER;
 use simulator::WorldConfig;
 use simulator::faults::plan::{Fault, PlannedFault, Target};

@@ -147,7 +147,11 @@ pub(crate) fn frequent_snapshots(entries: u64) -> SnapshotSettings {
         cooldown: Duration::from_millis(100),
         keep_log_for: Duration::from_secs(1),
     };
-    SnapshotSettings { entries, tail_entries: 0, transfer, ..SnapshotSettings::on_demand() }
+    SnapshotSettings::on_demand().with(|settings| {
+        settings.entries = entries;
+        settings.tail_entries = 0;
+        settings.transfer = transfer;
+    })
 }
 
 impl<P: MessageNames> Sim<P> {
@@ -187,7 +191,12 @@ impl<P: MessageNames> Sim<P> {
         let SnapshotSettings { entries, bytes, transfer, .. } = config.snapshots.clone();
         let is_chosen = transfer != TransferSettings::default();
         let transfer = if is_chosen { transfer } else { frequent_snapshots(1).transfer };
-        let snapshots = SnapshotSettings { entries, bytes, tail_entries: 0, transfer };
+        let snapshots = SnapshotSettings::default().with(|settings| {
+            settings.entries = entries;
+            settings.bytes = bytes;
+            settings.tail_entries = 0;
+            settings.transfer = transfer;
+        });
         let mut sim = Sim::running_with(WorldConfig { snapshots, trace_max: 1_000_000, ..config });
         sim.campaign(ONE);
         sim.run(1);

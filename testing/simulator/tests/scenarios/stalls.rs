@@ -212,7 +212,7 @@ fn a_member_that_returns_gets_entries_although_no_others_follow() {
 /// Node 3 is partitioned from the leader alone. In Multi-Paxos it does not even know which configuration decides the
 /// next slot.
 fn a_node_that_lags_by_many_pages_reads_without_the_leader<P: MessageNames>() {
-    let limits = Limits { message_bytes_max: 500, ..Limits::default() };
+    let limits = Limits::default().with(|limits| limits.message_bytes_max = 500);
     let mut sim = Sim::<P>::running_with(WorldConfig { limits, ..WorldConfig::default() }.with_window(4));
     sim.campaign(ONE);
     sim.run(1);

@@ -177,7 +177,10 @@ fn a_node_that_missed_several_eras_catches_up() {
     // From the log; from a snapshot since the log is trimmed; from a snapshot since it lacks more than it may hold.
     for (is_trimmed, uncommitted_bytes_max) in [(false, 1 << 20), (true, 1 << 20), (false, 500)] {
         for era in BOTH {
-            let limits = Limits { message_bytes_max: 200, uncommitted_bytes_max, ..Limits::default() };
+            let limits = Limits::default().with(|limits| {
+                limits.message_bytes_max = 200;
+                limits.uncommitted_bytes_max = uncommitted_bytes_max;
+            });
             let mut sim = led_in(era, WorldConfig { limits, ..WorldConfig::default() });
             sim.crash(THREE);
             for _ in 0..3 {
@@ -223,7 +226,7 @@ fn a_crash_of_all_nodes_at_any_moment_of_a_switch_loses_nothing() {
 #[test]
 fn a_lease_ends_with_its_era() {
     for era in BOTH {
-        let timing = Timing { lease: Some(LeaseTiming::default()), ..Timing::default() };
+        let timing = Timing::default().with(|timing| timing.lease = Some(LeaseTiming::default()));
         let mut sim = led_in(era, WorldConfig { timing, ..WorldConfig::default() });
         sim.switch_leader_alone();
         sim.disconnect(ONE, THREE);

@@ -6,7 +6,11 @@ use super::Capabilities;
 use super::cluster::Cluster;
 
 fn small() -> Limits {
-    Limits { message_bytes_max: 300, cache_bytes_max: 400, unapplied_bytes_max: 1_000, ..Limits::default() }
+    Limits::default().with(|limits| {
+        limits.message_bytes_max = 300;
+        limits.cache_bytes_max = 400;
+        limits.unapplied_bytes_max = 1_000;
+    })
 }
 
 /// Creates a cluster in which a stopped follower has missed 60 commands. Returns the cluster and the follower.

@@ -10,11 +10,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::random::SeededRandom;
 use consensus_api::{
     AppliedState, Data, Engine, EngineConfig, EngineStatus, Input, Limits, LogIndex, LogRead, Member, Membership,
-    MonoTime, NodeId, ReadMode, Rejection, RequestId, Role, SendSnapshot, SharedEntry, StoreId, Timing, WriteQuorum,
-    codec,
+    MonoTime, NodeId, ReadMode, Rejection, RequestId, Role, SeededRandom, SendSnapshot, SharedEntry, StoreId, Timing,
+    WriteQuorum, codec,
 };
 
 use super::node::EngineNode;
@@ -100,7 +99,10 @@ impl<E: Engine> Cluster<E> {
     /// Adds a node with a blank disk and starts it.
     pub(crate) fn add(&mut self, node: NodeId, limits: Limits) {
         let heartbeat_interval = ELECTION_TIMEOUT / 10;
-        let timing = Timing { heartbeat_interval, election_timeout: ELECTION_TIMEOUT, ..Timing::default() };
+        let timing = Timing::default().with(|timing| {
+            timing.heartbeat_interval = heartbeat_interval;
+            timing.election_timeout = ELECTION_TIMEOUT;
+        });
         let seed = self.random.next_u64();
         let config = EngineConfig {
             node,

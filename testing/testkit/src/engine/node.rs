@@ -77,7 +77,7 @@ impl<E: Engine> EngineNode<E> {
     pub(crate) fn crash(&mut self) {
         let mut config = self.config.clone();
         // Boot ids have no order.
-        config.boot = consensus_api::random::SeededRandom::new(config.boot).next_u64();
+        config.boot = consensus_api::SeededRandom::new(config.boot).next_u64();
         let (disk, durable_tables) = (self.disk.clone(), self.durable_tables.clone());
         let tables = durable_tables.clone();
         *self = EngineNode { disk, durable_tables, tables, ..EngineNode::blank(config, &Membership::default()) };

@@ -65,7 +65,10 @@ pub fn a_follower_forwards_a_proposal_or_names_the_leader<E: Engine>(_: Capabili
 /// Checks that a command that is too large is rejected, as are proposals beyond the limit of uncommitted entries.
 pub fn proposals_over_a_limit_are_rejected<E: Engine>(_: Capabilities) {
     const UNCOMMITTED_MAX: usize = 8;
-    let limits = Limits { uncommitted_entries_max: UNCOMMITTED_MAX, command_bytes_max: 1000, ..Limits::default() };
+    let limits = Limits::default().with(|limits| {
+        limits.uncommitted_entries_max = UNCOMMITTED_MAX;
+        limits.command_bytes_max = 1000;
+    });
     let mut cluster = Cluster::<E>::seeded(0, 3, limits);
     let leader = cluster.await_leader();
     for node in cluster.ids() {

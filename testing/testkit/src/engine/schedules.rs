@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-use consensus_api::random::SeededRandom;
-use consensus_api::{Engine, Limits};
+use consensus_api::{Engine, Limits, SeededRandom};
 
 use super::Capabilities;
 use super::cluster::Cluster;
@@ -109,13 +108,12 @@ impl<E: Engine> Cluster<E> {
 }
 
 fn cluster_with_small_limits<E: Engine>(seed: u64) -> Cluster<E> {
-    let limits = Limits {
-        message_bytes_max: 300,
-        cache_bytes_max: 400,
-        unapplied_bytes_max: 1_000,
-        inflight_messages_max: 1 + (seed % 5) as usize,
-        ..Limits::default()
-    };
+    let limits = Limits::default().with(|limits| {
+        limits.message_bytes_max = 300;
+        limits.cache_bytes_max = 400;
+        limits.unapplied_bytes_max = 1_000;
+        limits.inflight_messages_max = 1 + (seed % 5) as usize;
+    });
     let mut cluster = Cluster::<E>::seeded(seed, if seed % 4 == 3 { 5 } else { 3 }, limits);
     cluster.batched_percent = 20 * (seed % 3);
     cluster.flushes_tables = false;

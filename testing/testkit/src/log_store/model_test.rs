@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consensus_api::ballot_index::BallotIndex;
-use consensus_api::random::SeededRandom;
-use consensus_api::{LogId, LogIndex, LogStore, SharedEntry, Write};
+use consensus_api::{BallotIndex, LogId, LogIndex, LogStore, SeededRandom, SharedEntry, Write};
 
 use super::noop_runs::noops;
 use super::{LogStoreFactory, UNLIMITED_BYTES, WrittenPart, entry, put, range, read_all};

@@ -1,4 +1,4 @@
-//! Tests with runs of no-ops. A store may keep such a run as one [record](consensus_api::record), but must treat each
+//! Tests with runs of no-ops. A store may keep such a run as one [record](consensus_api::Record), but must treat each
 //! no-op as an entry.
 
 use std::ops::RangeInclusive;

@@ -65,7 +65,7 @@ async fn an_outstanding_write_is_unknown_and_a_rejected_one_is_not_applied() {
 #[tokio::test]
 async fn a_mismatch_is_an_error_and_a_reply_of_the_wrong_kind_is_unknown() {
     let (_ca, _node, client, mut link) = connected(|builder| builder).await;
-    let response = async |link: &mut super::node::ClientLink, response| {
+    let respond = async |link: &mut super::node::ClientLink, response| {
         let request = link.next_after_session().await;
         link.respond(request.id, response).await;
     };

@@ -4,8 +4,7 @@
 use std::time::Duration;
 
 use clap::ValueEnum;
-use consensus_api::NodeId;
-use consensus_api::random::SeededRandom;
+use consensus_api::{NodeId, SeededRandom};
 
 use super::failover::links_with_rate;
 use super::one_of;

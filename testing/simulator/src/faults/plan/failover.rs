@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::random::SeededRandom;
+use consensus_api::SeededRandom;
 
 use super::one_of;
 use super::{Burst, CrashPoint, Fault, Target};

@@ -10,8 +10,7 @@
 
 use std::collections::BTreeSet;
 
-use consensus_api::random::SeededRandom;
-use consensus_api::{Data, NodeId, StoreError};
+use consensus_api::{Data, NodeId, SeededRandom, StoreError};
 use kv_machine::{Command, Expect};
 use replica::ReplicaError;
 

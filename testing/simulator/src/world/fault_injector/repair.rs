@@ -8,8 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use consensus_api::NodeId;
-use consensus_api::random::SeededRandom;
+use consensus_api::{NodeId, SeededRandom};
 
 use super::ActiveFaults;
 use crate::checks::Violation;

@@ -30,7 +30,7 @@ fn command(key: &str) -> Bytes {
 fn cluster<P: Protocol>(nodes: u64) -> World<P> {
     let links = LinkFaults { delay: SpanUs::new(100, 1000), ..LinkFaults::default() };
     let sync = SpanUs::new(100, 1000);
-    let snapshots = replica::SnapshotSettings { tail_entries: 0, ..replica::SnapshotSettings::on_demand() };
+    let snapshots = replica::SnapshotSettings::on_demand().with(|settings| settings.tail_entries = 0);
     let config = WorldConfig { nodes, links, sync, snapshots, trace_max: 2000, ..WorldConfig::default() };
     let mut world = World::new(config).expect("starts");
     world.campaign(ONE).expect("no violation");
@@ -363,7 +363,7 @@ for_each_engine!(nodes_outside_the_majority_keep_their_faults_until_all_are_repa
 
 #[test]
 fn without_pre_votes_nodes_outside_the_majority_stay_down() {
-    let timing = consensus_api::Timing { pre_vote: false, ..consensus_api::Timing::default() };
+    let timing = consensus_api::Timing::default().with(|timing| timing.pre_vote = false);
     for seed in 0..20 {
         let config = WorldConfig { seed, timing: timing.clone(), ..WorldConfig::default() };
         let mut world = World::<Raft>::new(config).expect("starts");

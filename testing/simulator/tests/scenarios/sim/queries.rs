@@ -1,7 +1,6 @@
 //! Queries and assertions.
 
-use consensus_api::engine::decode_ballot;
-use consensus_api::{Ballot, LogIndex, NodeId, Payload, Rejection, RequestId, Role};
+use consensus_api::{Ballot, LogIndex, NodeId, Payload, Rejection, RequestId, Role, decode_ballot};
 use simulator::trace::{Counts, Event};
 use simulator::world::Response;
 
