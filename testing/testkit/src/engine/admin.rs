@@ -5,9 +5,9 @@ use std::sync::Arc;
 use consensus_api::{Engine, Input, Limits, NodeId, Rejection, RequestId};
 
 use super::Capabilities;
-use super::cluster::{Cluster, members};
+use super::cluster::{EngineCluster, members};
 
-fn assert_unsupported<E: Engine>(cluster: &mut Cluster<E>, id: RequestId) {
+fn assert_unsupported<E: Engine>(cluster: &mut EngineCluster<E>, id: RequestId) {
     cluster.run_until_idle();
     let reason = cluster.rejected.get(&id);
     assert!(matches!(reason, Some(Rejection::Unsupported { .. })), "{reason:?}");
@@ -15,7 +15,7 @@ fn assert_unsupported<E: Engine>(cluster: &mut Cluster<E>, id: RequestId) {
 
 /// Checks that the requested follower becomes the leader, or that an engine without transfers rejects the request.
 pub fn leadership_is_transferred_on_request<E: Engine>(capabilities: Capabilities) {
-    let mut cluster = Cluster::<E>::of(3);
+    let mut cluster = EngineCluster::<E>::of(3);
     let leader = cluster.await_leader();
     cluster.assert_progress();
     let to = cluster.followers(leader).first().copied().expect("there are two followers");
@@ -33,7 +33,7 @@ pub fn leadership_is_transferred_on_request<E: Engine>(capabilities: Capabilitie
 /// Checks that a new learner catches up, or that an engine without membership changes rejects the request. Changes of
 /// voters depend on the protocol, so each engine tests them separately.
 pub fn an_added_learner_receives_the_log<E: Engine>(capabilities: Capabilities) {
-    let mut cluster = Cluster::<E>::of(3);
+    let mut cluster = EngineCluster::<E>::of(3);
     let leader = cluster.await_leader();
     (0..10).for_each(|_| cluster.assert_progress());
     let learner = NodeId(4);
@@ -49,6 +49,6 @@ pub fn an_added_learner_receives_the_log<E: Engine>(capabilities: Capabilities) 
     }
     cluster.run_until("the change is committed", |cluster| cluster.completed.contains_key(&id));
     cluster.add(learner, Limits::default());
-    cluster.run_until("the learner has caught up", Cluster::is_caught_up);
+    cluster.run_until("the learner has caught up", EngineCluster::is_caught_up);
     cluster.assert_progress();
 }

@@ -3,7 +3,7 @@
 use consensus_api::{Engine, Limits};
 
 use super::Capabilities;
-use super::cluster::Cluster;
+use super::cluster::EngineCluster;
 
 fn small() -> Limits {
     Limits::default().with(|limits| {
@@ -14,8 +14,8 @@ fn small() -> Limits {
 }
 
 /// Creates a cluster in which a stopped follower has missed 60 commands. Returns the cluster and the follower.
-fn with_stopped_follower<E: Engine>() -> (Cluster<E>, consensus_api::NodeId) {
-    let mut cluster = Cluster::<E>::seeded(0, 3, small());
+fn with_stopped_follower<E: Engine>() -> (EngineCluster<E>, consensus_api::NodeId) {
+    let mut cluster = EngineCluster::<E>::seeded(0, 3, small());
     let leader = cluster.await_leader();
     let follower = cluster.followers(leader)[0];
     cluster.assert_progress();
@@ -28,7 +28,7 @@ fn with_stopped_follower<E: Engine>() -> (Cluster<E>, consensus_api::NodeId) {
 pub fn a_restarted_node_catches_up<E: Engine>(_: Capabilities) {
     let (mut cluster, follower) = with_stopped_follower::<E>();
     cluster.start(follower);
-    cluster.run_until("the follower has caught up", Cluster::is_caught_up);
+    cluster.run_until("the follower has caught up", EngineCluster::is_caught_up);
     assert_eq!(cluster.node(follower).tables.position.index, cluster.last_committed());
 }
 
@@ -38,7 +38,7 @@ pub fn a_node_behind_the_trimmed_log_gets_a_snapshot<E: Engine>(_: Capabilities)
     let (mut cluster, follower) = with_stopped_follower::<E>();
     cluster.running().into_iter().for_each(|node| cluster.trim(node));
     cluster.start(follower);
-    cluster.run_until("the follower has caught up", Cluster::is_caught_up);
+    cluster.run_until("the follower has caught up", EngineCluster::is_caught_up);
     assert!(cluster.node(follower).disk.base.index > consensus_api::LogIndex(60), "the follower has no snapshot");
     cluster.assert_progress();
     cluster.stop(follower);

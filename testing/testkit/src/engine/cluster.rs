@@ -30,7 +30,7 @@ pub(crate) struct Packet {
     pub(crate) payload: Bytes,
 }
 
-pub(crate) struct Cluster<E: Engine> {
+pub(crate) struct EngineCluster<E: Engine> {
     seed: u64,
     pub(crate) now: MonoTime,
     pub(crate) random: SeededRandom,
@@ -64,14 +64,14 @@ pub(crate) fn members(ids: impl IntoIterator<Item = u64>) -> Membership {
     Membership::of_voters(ids.into_iter().map(|id| (NodeId(id), member(id))))
 }
 
-impl<E: Engine> Cluster<E> {
+impl<E: Engine> EngineCluster<E> {
     /// Creates a cluster of `count` voters.
-    pub(crate) fn of(count: u64) -> Cluster<E> {
-        Cluster::seeded(0, count, Limits::default())
+    pub(crate) fn of(count: u64) -> EngineCluster<E> {
+        EngineCluster::seeded(0, count, Limits::default())
     }
 
-    pub(crate) fn seeded(seed: u64, count: u64, limits: Limits) -> Cluster<E> {
-        let mut cluster = Cluster {
+    pub(crate) fn seeded(seed: u64, count: u64, limits: Limits) -> EngineCluster<E> {
+        let mut cluster = EngineCluster {
             seed,
             now: MonoTime::from_micros(1_000_000),
             random: SeededRandom::new(seed),
@@ -216,7 +216,7 @@ impl<E: Engine> Cluster<E> {
             let until = self.now + 20 * ELECTION_TIMEOUT;
             self.run_until("time", |cluster| cluster.completed.contains_key(&id) || cluster.now >= until);
             if self.completed.contains_key(&id) {
-                self.run_until("all nodes have applied the command", Cluster::is_caught_up);
+                self.run_until("all nodes have applied the command", EngineCluster::is_caught_up);
                 return;
             }
         }
@@ -357,7 +357,7 @@ impl<E: Engine> Cluster<E> {
     }
 
     /// Advances virtual time until the condition holds. Panics after [`TIMEOUT`] with a message that names `what`.
-    pub(crate) fn run_until(&mut self, what: &str, mut is_so: impl FnMut(&Cluster<E>) -> bool) {
+    pub(crate) fn run_until(&mut self, what: &str, mut is_so: impl FnMut(&EngineCluster<E>) -> bool) {
         let end = self.now + TIMEOUT;
         loop {
             self.run_until_idle();
@@ -383,7 +383,7 @@ impl<E: Engine> Cluster<E> {
 }
 
 /// Prints the seed, to reproduce a failure.
-impl<E: Engine> Drop for Cluster<E> {
+impl<E: Engine> Drop for EngineCluster<E> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("seed {}, last committed index {}", self.seed, self.last_committed());

@@ -3,11 +3,11 @@
 use consensus_api::Engine;
 
 use super::Capabilities;
-use super::cluster::{Cluster, ELECTION_TIMEOUT};
+use super::cluster::{ELECTION_TIMEOUT, EngineCluster};
 
 /// Checks that a follower whose disk hangs does not help to commit an entry.
 pub fn an_unsynced_write_does_not_count_towards_a_quorum<E: Engine>(_: Capabilities) {
-    let mut cluster = Cluster::<E>::of(3);
+    let mut cluster = EngineCluster::<E>::of(3);
     let leader = cluster.await_leader();
     cluster.assert_progress();
     let before = cluster.last_committed();
@@ -23,7 +23,7 @@ pub fn an_unsynced_write_does_not_count_towards_a_quorum<E: Engine>(_: Capabilit
 
 /// Checks that each node has the same last index before and after a restart.
 pub fn a_restart_keeps_the_log<E: Engine>(_: Capabilities) {
-    let mut cluster = Cluster::<E>::of(3);
+    let mut cluster = EngineCluster::<E>::of(3);
     for round in 0..6 {
         let node = cluster.ids()[round % 3];
         (0..5).for_each(|_| cluster.assert_progress());
@@ -41,7 +41,7 @@ pub fn a_restart_keeps_the_log<E: Engine>(_: Capabilities) {
 pub fn a_crash_of_all_nodes_loses_no_committed_entry<E: Engine>(_: Capabilities) {
     let mut commits = 0;
     for point in 0..300 {
-        let mut cluster = Cluster::<E>::seeded(point % 7, 3, Default::default());
+        let mut cluster = EngineCluster::<E>::seeded(point % 7, 3, Default::default());
         cluster.flushes_tables = false;
         let leader = cluster.await_leader();
         cluster.propose(leader);

@@ -7,9 +7,9 @@ use consensus_api::{
     Ballot, Effects, Engine, LogIndex, NodeId, Payload, ReadReady, Rejected, RequestId, Serial, SharedEntry, WriteId,
 };
 
-use super::cluster::Cluster;
+use super::cluster::EngineCluster;
 
-impl<E: Engine> Cluster<E> {
+impl<E: Engine> EngineCluster<E> {
     /// Takes a node's effects, checks them, and queues them for the disk, the network and the tables.
     pub(crate) fn take_effects(&mut self, node: NodeId) {
         let Some(engine) = &mut self.node_mut(node).engine else { return };

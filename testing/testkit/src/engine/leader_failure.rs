@@ -3,12 +3,12 @@
 use consensus_api::Engine;
 
 use super::Capabilities;
-use super::cluster::{Cluster, ELECTION_TIMEOUT};
+use super::cluster::{ELECTION_TIMEOUT, EngineCluster};
 
 /// Checks that another node takes over after a leader crashes. An engine without elections must instead reject
 /// proposals until the leader is back.
 pub fn the_cluster_handles_a_leader_crash<E: Engine>(capabilities: Capabilities) {
-    let mut cluster = Cluster::<E>::of(5);
+    let mut cluster = EngineCluster::<E>::of(5);
     let first = cluster.await_leader();
     cluster.assert_progress();
     let before = cluster.last_committed();
@@ -34,7 +34,7 @@ pub fn the_cluster_handles_a_leader_crash<E: Engine>(capabilities: Capabilities)
 
 /// Checks that the cluster makes progress after its leader crashes with proposals in flight and restarts, ten times.
 pub fn a_restarted_leader_rejoins<E: Engine>(_: Capabilities) {
-    let mut cluster = Cluster::<E>::of(3);
+    let mut cluster = EngineCluster::<E>::of(3);
     for _ in 0..10 {
         let leader = cluster.await_leader();
         // Some of these proposals are lost.

@@ -5,11 +5,11 @@ use std::time::Duration;
 use consensus_api::{Data, Engine, Input, Limits, LogTime, Payload, Rejection};
 
 use super::Capabilities;
-use super::cluster::{Cluster, ELECTION_TIMEOUT};
+use super::cluster::{ELECTION_TIMEOUT, EngineCluster};
 
 /// Checks that a cluster of one node elects itself and commits a command.
 pub fn a_single_node_commits<E: Engine>(_: Capabilities) {
-    let mut cluster = Cluster::<E>::of(1);
+    let mut cluster = EngineCluster::<E>::of(1);
     let leader = cluster.await_leader();
     let id = cluster.propose(leader);
     cluster.run_until("the command is committed", |cluster| cluster.completed.contains_key(&id));
@@ -18,7 +18,7 @@ pub fn a_single_node_commits<E: Engine>(_: Capabilities) {
 /// Checks that clusters of three and five nodes apply 100 commands in the same order at every node, and reject none.
 pub fn all_nodes_apply_the_same_entries_in_order<E: Engine>(_: Capabilities) {
     for count in [3, 5] {
-        let mut cluster = Cluster::<E>::of(count);
+        let mut cluster = EngineCluster::<E>::of(count);
         let leader = cluster.await_leader();
         let ids: Vec<_> = (0..100).map(|_| cluster.propose(leader)).collect();
         cluster.run_until("all nodes have applied all commands", |cluster| {
@@ -30,7 +30,7 @@ pub fn all_nodes_apply_the_same_entries_in_order<E: Engine>(_: Capabilities) {
 
 /// Checks that no command is executed twice if the network delivers every message twice.
 pub fn duplicated_messages_do_not_duplicate_commands<E: Engine>(_: Capabilities) {
-    let mut cluster = Cluster::<E>::of(3);
+    let mut cluster = EngineCluster::<E>::of(3);
     cluster.duplicates_messages = true;
     cluster.await_leader();
     let mut ids = Vec::new();
@@ -49,7 +49,7 @@ pub fn duplicated_messages_do_not_duplicate_commands<E: Engine>(_: Capabilities)
 
 /// Checks that a proposal at a follower is either committed, or rejected with the id of the leader.
 pub fn a_follower_forwards_a_proposal_or_names_the_leader<E: Engine>(_: Capabilities) {
-    let mut cluster = Cluster::<E>::of(3);
+    let mut cluster = EngineCluster::<E>::of(3);
     let leader = cluster.await_leader();
     for node in cluster.followers(leader) {
         let id = cluster.propose(node);
@@ -69,7 +69,7 @@ pub fn proposals_over_a_limit_are_rejected<E: Engine>(_: Capabilities) {
         limits.uncommitted_entries_max = UNCOMMITTED_MAX;
         limits.command_bytes_max = 1000;
     });
-    let mut cluster = Cluster::<E>::seeded(0, 3, limits);
+    let mut cluster = EngineCluster::<E>::seeded(0, 3, limits);
     let leader = cluster.await_leader();
     for node in cluster.ids() {
         let id = cluster.propose_data(node, vec![0; 1001].into());
@@ -92,7 +92,7 @@ pub fn proposals_over_a_limit_are_rejected<E: Engine>(_: Capabilities) {
 
 /// Checks that a leader commits nothing while both of its followers are down, and that the cluster recovers afterwards.
 pub fn a_minority_commits_nothing<E: Engine>(_: Capabilities) {
-    let mut cluster = Cluster::<E>::of(3);
+    let mut cluster = EngineCluster::<E>::of(3);
     let leader = cluster.await_leader();
     cluster.assert_progress();
     let before = cluster.last_committed();
@@ -109,7 +109,7 @@ pub fn a_minority_commits_nothing<E: Engine>(_: Capabilities) {
 /// can be turned off.
 pub fn an_idle_leader_appends_ticks<E: Engine>(_: Capabilities) {
     let every = Some(Duration::from_millis(20));
-    let mut cluster = Cluster::<E>::of(3);
+    let mut cluster = EngineCluster::<E>::of(3);
     cluster.await_leader();
     cluster.ids().into_iter().for_each(|node| cluster.step(node, Input::SetTickInterval { every }));
     cluster.run_for(Duration::from_secs(1));

@@ -3,12 +3,12 @@
 use consensus_api::{Engine, ReadMode, Rejection};
 
 use super::Capabilities;
-use super::cluster::{Cluster, ELECTION_TIMEOUT};
+use super::cluster::{ELECTION_TIMEOUT, EngineCluster};
 
 const MODES: [ReadMode; 4] = [ReadMode::Index, ReadMode::Lease, ReadMode::Log, ReadMode::Quorum];
 
 /// Reads in every mode at every node, and waits for the responses.
-fn read_at_every_node<E: Engine>(cluster: &mut Cluster<E>) {
+fn read_at_every_node<E: Engine>(cluster: &mut EngineCluster<E>) {
     for node in cluster.ids() {
         for mode in MODES {
             let id = cluster.read(node, mode);
@@ -31,7 +31,7 @@ fn read_at_every_node<E: Engine>(cluster: &mut Cluster<E>) {
 
 /// Checks that a read in each supported mode at each node sees all committed writes, and that other modes are rejected.
 pub fn a_read_sees_acknowledged_writes<E: Engine>(_: Capabilities) {
-    let mut cluster = Cluster::<E>::of(3);
+    let mut cluster = EngineCluster::<E>::of(3);
     let leader = cluster.await_leader();
     for _ in 0..5 {
         cluster.assert_progress();
@@ -44,7 +44,7 @@ pub fn a_read_sees_acknowledged_writes<E: Engine>(_: Capabilities) {
 /// unflushed tables. No client writes after the restart.
 pub fn a_read_after_a_full_restart_sees_acknowledged_writes<E: Engine>(_: Capabilities) {
     for count in [1, 3] {
-        let mut cluster = Cluster::<E>::of(count);
+        let mut cluster = EngineCluster::<E>::of(count);
         cluster.flushes_tables = false;
         (0..10).for_each(|_| cluster.assert_progress());
         for node in cluster.ids() {
@@ -64,7 +64,7 @@ pub fn a_read_after_a_full_restart_sees_acknowledged_writes<E: Engine>(_: Capabi
 
 /// Checks that a partitioned leader serves no stale read, although it may not know that another node leads.
 pub fn a_partitioned_leader_serves_no_stale_reads<E: Engine>(capabilities: Capabilities) {
-    let mut cluster = Cluster::<E>::of(3);
+    let mut cluster = EngineCluster::<E>::of(3);
     let old = cluster.await_leader();
     cluster.assert_progress();
     cluster.partitioned.insert(old);

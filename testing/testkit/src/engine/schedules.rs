@@ -6,12 +6,12 @@ use std::time::Duration;
 use consensus_api::{Engine, Limits, SeededRandom};
 
 use super::Capabilities;
-use super::cluster::Cluster;
+use super::cluster::EngineCluster;
 
 const SEEDS: u64 = 120;
 const EVENTS: usize = 1_500;
 
-impl<E: Engine> Cluster<E> {
+impl<E: Engine> EngineCluster<E> {
     fn chance(&mut self, percent: u64) -> bool {
         self.random.below(100) < percent
     }
@@ -107,20 +107,20 @@ impl<E: Engine> Cluster<E> {
     }
 }
 
-fn cluster_with_small_limits<E: Engine>(seed: u64) -> Cluster<E> {
+fn cluster_with_small_limits<E: Engine>(seed: u64) -> EngineCluster<E> {
     let limits = Limits::default().with(|limits| {
         limits.message_bytes_max = 300;
         limits.cache_bytes_max = 400;
         limits.unapplied_bytes_max = 1_000;
         limits.inflight_messages_max = 1 + (seed % 5) as usize;
     });
-    let mut cluster = Cluster::<E>::seeded(seed, if seed % 4 == 3 { 5 } else { 3 }, limits);
+    let mut cluster = EngineCluster::<E>::seeded(seed, if seed % 4 == 3 { 5 } else { 3 }, limits);
     cluster.batched_percent = 20 * (seed % 3);
     cluster.flushes_tables = false;
     cluster
 }
 
-fn run_with_random_faults<E: Engine>(seed: u64) -> Cluster<E> {
+fn run_with_random_faults<E: Engine>(seed: u64) -> EngineCluster<E> {
     let mut cluster = cluster_with_small_limits::<E>(seed);
     (0..EVENTS).for_each(|_| cluster.random_step_or_fault());
     cluster
@@ -164,8 +164,9 @@ pub fn the_same_inputs_give_the_same_effects<E: Engine>(_: Capabilities) {
     for seed in 0..10 {
         let (one, other) = (run_with_random_faults::<E>(seed), run_with_random_faults::<E>(seed));
         assert!(one.transcript == other.transcript, "the effects differ with seed {seed}");
-        let engines =
-            |cluster: &Cluster<E>| cluster.nodes.values().map(|node| format!("{:?}", node.engine)).collect::<Vec<_>>();
+        let engines = |cluster: &EngineCluster<E>| {
+            cluster.nodes.values().map(|node| format!("{:?}", node.engine)).collect::<Vec<_>>()
+        };
         assert!(engines(&one) == engines(&other), "the engines differ with seed {seed}");
     }
 }
