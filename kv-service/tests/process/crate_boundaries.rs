@@ -29,7 +29,7 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
     ("storage-rocks", &["consensus-api", "power-loss"], &["power-loss"]),
     ("memory", &["consensus-api"], &["rocksdb", "quinn"]),
     ("transport-quic", &["consensus-api"], &["rocksdb"]),
-    ("replica", &["consensus-api", "kv-machine", "memory"], &["rocksdb", "quinn", "kv-machine", "memory"]),
+    ("replica", &["consensus-api", "memory"], &["rocksdb", "quinn", "kv-machine", "memory"]),
     (
         "quorate",
         &[

@@ -4,6 +4,7 @@
 
 mod gated;
 mod parts;
+mod table_machine;
 mod transfer_simulation;
 
 mod consistency;

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::{Data, LogIndex, Member, Membership, NodeId, ReplicatedLog, StoreId};
-use kv_machine::{Command, Expect, KvMachine, read_applied};
+use consensus_api::{LogIndex, Member, Membership, NodeId, ReplicatedLog, StoreId};
 use memory::{MemorySnapshots, MemoryTables};
 use replica::transfer::TransferSettings;
 use replica::{Parts, Replica, SnapshotSettings, fetch_snapshot};
 
 use crate::gated::PairedTransport;
 use crate::parts::{MemoryLog, Solo, TEST_TIMEOUT, config};
+use crate::table_machine::{TableMachine, get, put, read_applied};
 
 /// Starts node 1 of two members. It has applied three puts, and has taken a snapshot of them.
 async fn start_source(transport: PairedTransport) -> Replica {
@@ -19,12 +19,10 @@ async fn start_source(transport: PairedTransport) -> Replica {
     let mut config = config(NodeId(1), 16, SnapshotSettings::on_demand());
     let member = Member { address: "nowhere:1".into(), store: StoreId(1), priority: 0 };
     config.founders = Membership::of_voters([(NodeId(1), member.clone()), (NodeId(2), member)]);
-    let machine = KvMachine::open(tables).unwrap();
-    let parts = Parts::new(Arc::new(MemoryLog::default()), Arc::new(transport), machine, snapshots);
+    let parts = Parts::new(Arc::new(MemoryLog::default()), Arc::new(transport), TableMachine(tables), snapshots);
     let replica = replica::start::<Solo>(config, parts).unwrap();
     for _ in 0..3 {
-        let command = Command::Put { key: Data::from("k"), value: Data::from("v"), expect: Expect::Any };
-        replica.propose(command.encode().unwrap(), TEST_TIMEOUT).await.unwrap();
+        replica.propose(put("k", b"v"), TEST_TIMEOUT).await.unwrap();
     }
     assert_eq!(replica.snapshot().await, Ok(LogIndex(3)));
     replica
@@ -44,8 +42,8 @@ async fn a_member_gets_a_snapshot_that_ends_exactly_at_its_base() {
     let (one, two) = PairedTransport::pair();
     let _source = start_source(one).await;
     let tables = fetch(&two, 3, TEST_TIMEOUT).await.unwrap();
-    let item = KvMachine::open(tables).unwrap().reader().get(b"k").unwrap().unwrap();
-    assert_eq!((item.value, item.version), (Data::from("v"), 3));
+    let item = get(&tables, "k").unwrap();
+    assert_eq!((item.value, item.version), (b"v".to_vec(), 3));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use crate::gated::{GatedSnapshots, PairedTransport};
 use crate::parts::{MemoryLog, Solo, TEST_TIMEOUT, config};
+use crate::table_machine::{TableMachine, get, put, read_applied};
 use bytes::Bytes;
 use consensus_api::*;
 use futures_util::future::join_all;
-use kv_machine::{Command, Expect, KvMachine, KvReader, read_applied};
 use memory::{MemorySnapshots, MemoryTables};
 use replica::{Parts, Replica, SnapshotSettings};
 
@@ -19,7 +19,6 @@ struct RunningReplica {
     log: Arc<MemoryLog>,
     tables: Arc<MemoryTables>,
     store: Arc<GatedSnapshots>,
-    kv: KvReader,
 }
 
 fn start_on(id: u64, wire: PairedTransport, snapshots: SnapshotSettings) -> RunningReplica {
@@ -35,14 +34,10 @@ fn start_over(
     snapshots: SnapshotSettings,
     (log, tables, store): (Arc<MemoryLog>, Arc<MemoryTables>, Arc<GatedSnapshots>),
 ) -> RunningReplica {
-    let mut machine = KvMachine::open(tables.clone()).unwrap();
-    // The tests decide what is durable, so the tables must not lag.
-    machine.limit_unwritten_changes(0);
-    let kv = machine.reader();
     let config = config(NodeId(id), 1024, snapshots);
-    let parts = Parts::new(log.clone(), Arc::new(wire), machine, store.clone());
+    let parts = Parts::new(log.clone(), Arc::new(wire), TableMachine(tables.clone()), store.clone());
     let replica = replica::start::<Solo>(config, parts).unwrap();
-    RunningReplica { replica, log, tables, store, kv }
+    RunningReplica { replica, log, tables, store }
 }
 
 fn start(snapshots: SnapshotSettings) -> RunningReplica {
@@ -55,11 +50,8 @@ fn without_tail() -> SnapshotSettings {
 
 impl RunningReplica {
     async fn put(&self, count: u64) -> LogIndex {
-        let puts = (0..count).map(|number| {
-            let key = Data::from(format!("key {number}").into_bytes());
-            let command = Command::Put { key, value: Data::from(vec![7; 100]), expect: Expect::Any };
-            self.replica.propose(command.encode().unwrap(), TEST_TIMEOUT)
-        });
+        let command = |number| put(&format!("key {number}"), &[7; 100]);
+        let puts = (0..count).map(|number| self.replica.propose(command(number), TEST_TIMEOUT));
         let responses = join_all(puts).await;
         responses.into_iter().map(|response| response.unwrap().index).max().unwrap()
     }
@@ -196,7 +188,7 @@ async fn a_snapshot_from_a_peer_replaces_the_tables() {
     assert_eq!((other.put(5).await, source.put(5).await), (LogIndex(505), LogIndex(505)));
     // The ids of the requests differ, and so do the digests. The keys are the same.
     for key in ["key 4", "key 499"] {
-        let item = |node: &RunningReplica| node.kv.get(key.as_bytes()).unwrap();
+        let item = |node: &RunningReplica| get(&node.tables, key);
         assert!(item(&other).is_some() && item(&other) == item(&source), "{key}");
     }
 }
