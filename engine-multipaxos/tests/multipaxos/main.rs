@@ -3,7 +3,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod catch_up;
-mod cluster;
 mod common;
 mod election;
 mod inherited;

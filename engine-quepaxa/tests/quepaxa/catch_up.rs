@@ -82,7 +82,7 @@ fn a_source_that_responds_but_waits_for_its_disk_is_replaced() {
 #[test]
 fn a_source_that_loses_most_of_its_replies_is_replaced() {
     let mut node =
-        Cluster::tuned(|config| config.options.set(&HEDGING_DELAY_US, OptionValue::Number(3000))).into_node(2);
+        three_voters_with(|config| config.options.set(&HEDGING_DELAY_US, OptionValue::Number(3000))).into_node(2);
     assert_eq!(first_source(&mut node, &[(1, 1), (3, 2)]), [1]);
     let progress = Progress { decided_through: LogIndex(9), epoch: EPOCH, leader_run: None };
     for interval in 0..30 {
@@ -115,7 +115,7 @@ fn a_snapshot_comes_from_the_leader_unless_it_is_much_farther_away() {
 #[test]
 fn a_source_that_has_just_become_slow_is_replaced_after_the_hedging_delay() {
     let mut node =
-        Cluster::tuned(|config| config.options.set(&HEDGING_DELAY_US, OptionValue::Number(3000))).into_node(2);
+        three_voters_with(|config| config.options.set(&HEDGING_DELAY_US, OptionValue::Number(3000))).into_node(2);
     assert_eq!(first_source(&mut node, &[(1, 1), (3, 2)]), [1]);
     reply_from_peer_ahead(&mut node, 3, 2);
     node.tick(4);

@@ -10,7 +10,7 @@ use crate::common::*;
 
 #[test]
 fn a_command_that_is_decided_twice_takes_effect_once_also_after_a_restart() {
-    let mut cluster = Cluster::of_three();
+    let mut cluster = three_voters();
     cluster.node(2).propose(1);
     let late = cluster.node(2).sent_to(1);
     cluster.run(DELAY_MS);
@@ -32,8 +32,8 @@ fn a_command_that_is_decided_twice_takes_effect_once_also_after_a_restart() {
 
 #[test]
 fn the_adaptive_delay_does_not_grow_with_hedges() {
-    let mut cluster = Cluster::tuned(|config| config.options.set(&HEDGING_DELAY_US, OptionValue::Number(0)));
-    cluster.loses = Box::new(|_, message| matches!(message.body, Body::Forward(..)));
+    let mut cluster = three_voters_with(|config| config.options.set(&HEDGING_DELAY_US, OptionValue::Number(0)));
+    cluster.loses = Box::new(|_, _, message| matches!(message.body, Body::Forward(..)));
     for sequence in 1..=20 {
         cluster.node(2).propose(sequence);
         // The delay is a heartbeat interval at first. The steps take no time, so it then has its minimum.
@@ -44,7 +44,8 @@ fn the_adaptive_delay_does_not_grow_with_hedges() {
 
 #[test]
 fn the_adaptive_delay_does_not_grow_with_a_slow_fetch() {
-    let mut node = Cluster::tuned(|config| config.options.set(&HEDGING_DELAY_US, OptionValue::Number(0))).into_node(2);
+    let mut node =
+        three_voters_with(|config| config.options.set(&HEDGING_DELAY_US, OptionValue::Number(0))).into_node(2);
     let delay_ms = |node: &mut QuePaxaNode, sequence| {
         node.propose(sequence);
         let is_hedged_after_1_ms = |_: &u64| {
@@ -65,11 +66,11 @@ fn the_adaptive_delay_does_not_grow_with_a_slow_fetch() {
 
 /// Lets hedges of node 2 decide batches of commands at this interval. Returns who leads a while later.
 fn leader_after_won_hedges(batches: u64, commands: u64, interval_ms: u64) -> Option<NodeId> {
-    let mut cluster = Cluster::tuned(|config| {
+    let mut cluster = three_voters_with(|config| {
         config.options.set(&HEDGING_DELAY_US, OptionValue::Number(1000));
         config.options.set(&REPLACE_SLOW_LEADER, OptionValue::Bool(true));
     });
-    cluster.loses = Box::new(|_, message| matches!(message.body, Body::Forward(..)));
+    cluster.loses = Box::new(|_, _, message| matches!(message.body, Body::Forward(..)));
     for batch in 0..batches {
         (1..=commands).for_each(|number| cluster.node(2).propose(batch * commands + number));
         cluster.run(interval_ms);
@@ -88,7 +89,7 @@ fn a_leader_is_replaced_only_if_hedges_keep_winning() {
 
 #[test]
 fn a_leader_that_loses_its_slots_only_to_early_hedges_is_not_replaced() {
-    let mut cluster = Cluster::tuned(|config| {
+    let mut cluster = three_voters_with(|config| {
         config.options.set(&HEDGING_DELAY_US, OptionValue::Number(1000));
         config.options.set(&REPLACE_SLOW_LEADER, OptionValue::Bool(true));
     });
@@ -109,8 +110,8 @@ fn a_leader_that_loses_its_slots_only_to_early_hedges_is_not_replaced() {
 #[test]
 fn an_isolated_node_rejects_commands_and_reads() {
     for id in [1, 2] {
-        let mut cluster = Cluster::of_three();
-        cluster.off.extend((1..=3).filter(|other| *other != id));
+        let mut cluster = three_voters();
+        cluster.paused.extend((1..=3).filter(|other| *other != id));
         cluster.run(120);
         let node = cluster.node(id);
         node.propose(1);
@@ -122,12 +123,12 @@ fn an_isolated_node_rejects_commands_and_reads() {
 #[test]
 fn a_read_waits_for_a_slot_that_only_the_failed_leader_knew_to_be_decided() {
     for (reader, cache_bytes_max) in [(2, 1 << 20), (3, 1 << 20), (2, 0), (3, 0)] {
-        let mut cluster = Cluster::tuned(|config| config.limits.cache_bytes_max = cache_bytes_max);
-        cluster.off = [2].into();
+        let mut cluster = three_voters_with(|config| config.limits.cache_bytes_max = cache_bytes_max);
+        cluster.paused = [2].into();
         cluster.node(1).propose(1);
         cluster.settle();
         assert_eq!([1, 2, 3].map(|id| cluster.node(id).commit()), [2, 1, 1]);
-        cluster.off = [1].into();
+        cluster.paused = [1].into();
         let id = request(reader, 1);
         cluster.node(reader).step(Input::Read { id, mode: ReadMode::Quorum });
         cluster.run(2 * DELAY_MS);
@@ -138,8 +139,8 @@ fn a_read_waits_for_a_slot_that_only_the_failed_leader_knew_to_be_decided() {
 
 #[test]
 fn a_command_takes_effect_once_although_its_origin_is_removed_and_added_again() {
-    let mut cluster = Cluster::<QuePaxaProtocol>::of(&members(0, &[1, 2, 3], &[4]), |_| {});
-    cluster.loses = Box::new(|to, _| to == 4);
+    let mut cluster = cluster_of::<QuePaxaProtocol>(&members(0, &[1, 2, 3], &[4]), |_| {});
+    cluster.loses = Box::new(|_, to, _| to == 4);
     cluster.node(4).propose(1);
     cluster.settle();
     for (version, learners) in [(0, &[][..]), (1, &[4][..])] {
@@ -148,9 +149,9 @@ fn a_command_takes_effect_once_although_its_origin_is_removed_and_added_again() 
     }
     assert_eq!(cluster.node(1).membership(), members(2, &[1, 2, 3], &[4]));
     // The origin hears the leader of the new epoch before it can fetch the decision.
-    cluster.loses = Box::new(|_, message| matches!(message.body, Body::Learned(_)));
+    cluster.loses = Box::new(|_, _, message| matches!(message.body, Body::Learned(_)));
     cluster.run(15);
-    cluster.loses = Box::new(|_, _| false);
+    cluster.loses = Box::new(|_, _, _| false);
     cluster.run(100);
     assert_eq!((cluster.node(4).commit(), cluster.slots_of(request(4, 1))), (5, vec![2]));
     assert_eq!(cluster.node(1).disk.entries[&LogIndex(5)].payload.request_id(), Some(request(4, 1)), "the copy");
@@ -158,8 +159,8 @@ fn a_command_takes_effect_once_although_its_origin_is_removed_and_added_again() 
 
 #[test]
 fn a_node_without_a_link_to_the_leader_forwards_through_a_peer() {
-    let mut cluster = Cluster::of_three();
-    cluster.cut = [(1, 3)].into();
+    let mut cluster = three_voters();
+    cluster.cut_links = [(1, 3)].into();
     cluster.run(150);
     assert_eq!((cluster.node(1).role(), cluster.node(3).status().leader), (Role::Leader, None));
     cluster.node(3).propose(1);
@@ -173,10 +174,10 @@ fn a_node_without_a_link_to_the_leader_forwards_through_a_peer() {
 #[test]
 fn a_backlog_that_exceeds_the_memory_of_the_recorders_needs_no_repeated_request() {
     // Without a cache, every entry that is not durable counts against the limit.
-    let mut cluster = Cluster::tuned(|config| {
+    let mut cluster = three_voters_with(|config| {
         (config.limits.uncommitted_bytes_max, config.limits.cache_bytes_max) = (20 * Entry::FLAT_BYTES, 0);
     });
-    cluster.off.insert(1);
+    cluster.paused.insert(1);
     cluster.node(2).receive(3, record(100, 4, proposal(5, 3)));
     cluster.node(2).propose(1);
     cluster.run(DELAY_MS);
@@ -185,7 +186,7 @@ fn a_backlog_that_exceeds_the_memory_of_the_recorders_needs_no_repeated_request(
 
 #[test]
 fn the_commands_of_a_busy_leader_do_not_displace_a_forwarded_command() {
-    let mut cluster = Cluster::tuned(|config| config.limits.uncommitted_entries_max = 2);
+    let mut cluster = three_voters_with(|config| config.limits.uncommitted_entries_max = 2);
     // These two commands of node 3 take the open slots, so the leader's own commands fill its queue.
     for (origin, sequences) in [(3, 1..=2), (1, 1..=2), (2, 1..=1)] {
         sequences.for_each(|sequence| cluster.node(origin).propose(sequence));

@@ -1,25 +1,64 @@
-//! QuePaxa's messages in short form. They belong to the epoch that node 1 leads in a new [`Cluster`].
+//! A new cluster, and QuePaxa's messages in short form. The messages belong to the epoch that node 1 leads in that
+//! cluster.
 
 use std::sync::Arc;
 
-use consensus_api::{Ballot, Data, Entries, Entry, Epoch, LogIndex, LogTime, NodeId, Payload, Serial};
+use consensus_api::{
+    Ballot, Data, EngineConfig, Entries, Entry, Epoch, LogIndex, LogTime, Membership, NodeId, OptionValue, Payload,
+    Protocol, Role, Serial,
+};
 use engine_core::EngineMessage;
 use engine_quepaxa::message::{Body, Learned, Page, Progress, Recorded, RunRecorded, SlotRequest, SlotResponse};
+use engine_quepaxa::options::{HEDGING_DELAY_US, REPLACE_SLOW_LEADER};
 use engine_quepaxa::proposal::{Priority, Proposal, Rank, Step, Value, ValueId};
 use engine_quepaxa::slot_runs::SlotRuns;
 use engine_quepaxa::{Message, QuePaxaProtocol};
+use testkit::node::voters;
 pub(crate) use testkit::node::{ballot, request};
 
-pub(crate) use crate::cluster::{Cluster, DELAY_MS};
-
+pub(crate) type Cluster<P = QuePaxaProtocol> = testkit::Cluster<P>;
 pub(crate) type QuePaxaNode = testkit::node::ProtocolNode<QuePaxaProtocol>;
 
 /// The epoch from slot 2 on.
 pub(crate) const EPOCH: Ballot = Ballot { round: 2, node: NodeId(1) };
 
+/// The hedging delay, unless a test sets another.
+pub(crate) const DELAY_MS: u64 = 20;
+
+/// Starts the founders, and waits until node 1 leads. A slow leader is not replaced.
+pub(crate) fn cluster_of<P: Protocol>(founders: &Membership, tune: impl Fn(&mut EngineConfig)) -> Cluster<P> {
+    let mut cluster = Cluster::new(founders.members.keys().map(|id| id.0), founders, |config| {
+        config.options.set(&HEDGING_DELAY_US, OptionValue::Number(DELAY_MS * 1000));
+        config.options.set(&REPLACE_SLOW_LEADER, OptionValue::Bool(false));
+        tune(config);
+    });
+    cluster.run(15);
+    assert_eq!((cluster.node(1).role(), cluster.node(1).commit()), (Role::Leader, 1));
+    cluster
+}
+
+/// Creates three voters. Node 1 leads, and slot 1 holds its claim.
+pub(crate) fn three_voters() -> Cluster {
+    three_voters_with(|_| {})
+}
+
+/// Works like [`three_voters`], with other settings.
+pub(crate) fn three_voters_with(tune: impl Fn(&mut EngineConfig)) -> Cluster {
+    cluster_of(&voters(&[1, 2, 3]), tune)
+}
+
+/// Lets nodes 2 and 3 decide the first command of node 2 while the leader is paused, and then resumes the leader.
+pub(crate) fn decide_without_the_leader<P: Protocol>(cluster: &mut Cluster<P>) {
+    cluster.paused.insert(1);
+    cluster.node(2).propose(1);
+    cluster.run(DELAY_MS);
+    cluster.paused.clear();
+    cluster.run(60);
+}
+
 /// Returns node 2 of a new cluster.
 pub(crate) fn follower() -> QuePaxaNode {
-    Cluster::of_three().into_node(2)
+    three_voters().into_node(2)
 }
 
 /// Returns the first command of a node.

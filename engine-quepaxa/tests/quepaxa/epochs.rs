@@ -15,7 +15,7 @@ fn has_priority_of_first_leader(message: &Message) -> bool {
 
 #[test]
 fn a_successor_learns_its_claim_from_the_decision_although_it_caches_no_entries() {
-    let mut node = Cluster::tuned(|config| config.limits.cache_bytes_max = 0).into_node(2);
+    let mut node = three_voters_with(|config| config.limits.cache_bytes_max = 0).into_node(2);
     node.receive(1, record_run(2, claim(2)));
     node.sync();
     node.receive(1, message(Body::Decided(EPOCH, [(LogIndex(2), ValueId::Leader)].into_iter().collect())));
@@ -24,14 +24,14 @@ fn a_successor_learns_its_claim_from_the_decision_although_it_caches_no_entries(
 
 #[test]
 fn a_restarted_leader_does_not_use_its_priority_again() {
-    let mut cluster = Cluster::of_three();
+    let mut cluster = three_voters();
     cluster.node(1).propose(1);
     let requests = cluster.node(1).sent_to(2);
     requests.into_iter().for_each(|request| cluster.node(2).receive(1, request));
     cluster.node(1).restart(0);
     assert_eq!(cluster.node(1).last(), 1, "the leader has forgotten its proposal");
     assert_ne!(cluster.node(1).role(), Role::Leader);
-    cluster.loses = Box::new(|_, message| {
+    cluster.loses = Box::new(|_, _, message| {
         assert!(!has_priority_of_first_leader(message), "{message:?}");
         false
     });
@@ -55,9 +55,9 @@ fn only_the_process_that_the_log_names_leads() {
 
 #[test]
 fn a_claim_gives_no_priority_before_it_is_decided() {
-    let mut cluster = Cluster::of_three();
-    cluster.off.insert(1);
-    cluster.loses = Box::new(|_, message| {
+    let mut cluster = three_voters();
+    cluster.paused.insert(1);
+    cluster.loses = Box::new(|_, _, message| {
         assert!(!has_priority_of_first_leader(message), "{message:?}");
         matches!(message.body, Body::Record(_))
     });
@@ -67,7 +67,7 @@ fn a_claim_gives_no_priority_before_it_is_decided() {
         cluster.node(id).propose(1);
     }
     cluster.run(5);
-    cluster.loses = Box::new(|_, _| false);
+    cluster.loses = Box::new(|_, _, _| false);
     cluster.run(80);
     assert_eq!([2, 3].into_iter().filter(|id| cluster.node(*id).role() == Role::Leader).count(), 1);
     assert_eq!([2, 3].map(|id| cluster.slots_of(request(id, 1)).len()), [1, 1]);
@@ -109,13 +109,13 @@ fn a_request_of_a_later_epoch_replaces_a_register_for_good() {
 
 #[test]
 fn all_voters_are_replaced_in_one_slot() {
-    let mut cluster = Cluster::<QuePaxaProtocol>::of(&members(0, &[1, 2, 3], &[4, 5, 6]), |_| {});
+    let mut cluster = cluster_of::<QuePaxaProtocol>(&members(0, &[1, 2, 3], &[4, 5, 6]), |_| {});
     cluster.node(1).change(1, members(0, &[4, 5, 6], &[]));
     cluster.run(50);
     assert_eq!((cluster.node(1).rejections(), cluster.slots_of(request(1, 1))), (vec![], vec![2]));
     assert_eq!(cluster.node(5).membership(), members(1, &[4, 5, 6], &[]));
     assert!(!cluster.node(5).status().is_changing);
-    cluster.off.extend([1, 2, 3]);
+    cluster.paused.extend([1, 2, 3]);
     cluster.node(5).propose(1);
     cluster.run(DELAY_MS);
     assert_eq!(cluster.slots_of(request(5, 1)).len(), 1);
@@ -123,10 +123,10 @@ fn all_voters_are_replaced_in_one_slot() {
 
 #[test]
 fn a_membership_change_that_loses_its_slot_is_proposed_again() {
-    let mut cluster = Cluster::of_three();
+    let mut cluster = three_voters();
     cluster.node(1).change(1, members(0, &[1, 2, 3], &[4]));
     assert_eq!(cluster.node(1).last(), 2);
-    cluster.decide_without_the_leader();
+    decide_without_the_leader(&mut cluster);
     assert_eq!((cluster.slots_of(request(2, 1)), cluster.slots_of(request(1, 1))), (vec![2], vec![3]));
     assert_eq!(cluster.node(3).membership(), members(1, &[1, 2, 3], &[4]));
 }
@@ -134,8 +134,8 @@ fn a_membership_change_that_loses_its_slot_is_proposed_again() {
 /// A leader whose disk hangs runs out of memory, and then neither records nor fetches the values of other proposers.
 #[test]
 fn a_leader_that_cannot_learn_a_slot_still_hands_over() {
-    let mut cluster = Cluster::of_three();
-    cluster.loses = Box::new(|to, message| {
+    let mut cluster = three_voters();
+    cluster.loses = Box::new(|_, to, message| {
         to == 1 && matches!(message.body, Body::Forward(..) | Body::Record(_) | Body::Learned(_))
     });
     cluster.node(2).propose(1);

@@ -25,7 +25,7 @@ impl Variation for Renamed {
 
 /// Returns a cluster whose leader has proposed a stop sign in slot 2. No other node has received it yet.
 fn switching() -> Cluster<Switchable<QuePaxaProtocol, Successor>> {
-    let mut cluster = Cluster::of(&voters(&[1, 2, 3]), |_| {});
+    let mut cluster = cluster_of(&voters(&[1, 2, 3]), |_| {});
     cluster.node(1).step(Input::SwitchEngine { id: request(1, 1), to: Renamed::NAME });
     assert_eq!((cluster.node(1).rejections(), cluster.node(1).last()), (vec![], 2));
     cluster
@@ -34,7 +34,7 @@ fn switching() -> Cluster<Switchable<QuePaxaProtocol, Successor>> {
 #[test]
 fn a_stop_sign_that_loses_its_slot_is_proposed_again() {
     let mut cluster = switching();
-    cluster.decide_without_the_leader();
+    decide_without_the_leader(&mut cluster);
     assert_eq!((cluster.slots_of(request(2, 1)), cluster.slots_of(request(1, 1))), (vec![2], vec![3]));
     assert!((1..=3).all(|id| cluster.node(id).ballot().era() > Era::FIRST));
     assert_eq!(cluster.node(2).rejections(), []);

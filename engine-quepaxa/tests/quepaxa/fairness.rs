@@ -21,7 +21,7 @@ fn command_bytes(run: &Message) -> usize {
 
 /// Lets a hedge of node 2 decide slot 2 without the leader, and then tells the leader.
 fn displace(cluster: &mut Cluster) {
-    cluster.off.insert(1);
+    cluster.paused.insert(1);
     cluster.node(2).propose(1);
     cluster.run(DELAY_MS);
     let decided = cluster.payload(2).clone();
@@ -30,7 +30,7 @@ fn displace(cluster: &mut Cluster) {
 
 /// Returns a cluster and the leader's first two runs with a large command, which are still on their way to node 2.
 fn displaced_large_command() -> (Cluster, Message, Message) {
-    let mut cluster = Cluster::of_three();
+    let mut cluster = three_voters();
     cluster.node(1).step(Input::Propose { id: request(1, 1), data: Data::from(vec![7; LARGE]) });
     let first = runs_to_2(&mut cluster).remove(0);
     displace(&mut cluster);
@@ -44,7 +44,7 @@ fn a_large_command_that_has_lost_its_slot_is_proposed_again_without_its_bytes() 
     assert_eq!((command_bytes(&first), command_bytes(&second)), (LARGE, 0));
     cluster.node(2).receive(1, first);
     cluster.node(2).receive(1, second);
-    cluster.off = [3].into();
+    cluster.paused = [3].into();
     cluster.run(DELAY_MS);
     assert_eq!(cluster.slots_of(request(1, 1)), [3]);
     assert_eq!(cluster.payload(3).command(), Some(&Data::from(vec![7; LARGE])));
@@ -56,14 +56,14 @@ fn a_recorder_that_lacks_the_omitted_bytes_records_nothing_and_gets_them() {
     cluster.node(2).receive(1, second);
     assert_eq!(cluster.node(2).last(), 2);
     assert!(bodies(cluster.node(2)).any(|body| *body == Body::Lacks(vec![request(1, 1)])));
-    cluster.off = [3].into();
+    cluster.paused = [3].into();
     cluster.run(3 * DELAY_MS);
     assert_eq!(cluster.payload(3).command(), Some(&Data::from(vec![7; LARGE])));
 }
 
 #[test]
 fn a_node_that_hedges_also_proposes_the_command_of_the_leader_that_came_too_late() {
-    let mut cluster = Cluster::of_three();
+    let mut cluster = three_voters();
     cluster.node(1).propose(1);
     let late = runs_to_2(&mut cluster).remove(0);
     displace(&mut cluster);
@@ -75,7 +75,7 @@ fn a_node_that_hedges_also_proposes_the_command_of_the_leader_that_came_too_late
 
 #[test]
 fn the_leader_does_not_propose_again_what_a_hedge_has_decided() {
-    let mut cluster = Cluster::of_three();
+    let mut cluster = three_voters();
     cluster.node(1).receive(2, message(Body::Forward(vec![value(2)])));
     cluster.node(1).receive(3, message(Body::Forward(vec![value(3)])));
     assert_eq!(runs_to_2(&mut cluster).len(), 2);
@@ -98,7 +98,7 @@ fn a_hedge_that_has_lost_to_a_fetched_value_of_the_leader_is_forwarded_again() {
 
 #[test]
 fn the_slots_of_hedges_do_not_use_up_the_window_of_the_leader() {
-    let mut leader = Cluster::tuned(|config| config.limits.uncommitted_entries_max = 2).into_node(1);
+    let mut leader = three_voters_with(|config| config.limits.uncommitted_entries_max = 2).into_node(1);
     (2..=3).for_each(|slot| leader.receive(2, record(slot, 4, proposal(5, 2))));
     leader.propose(1);
     assert_eq!(leader.last(), 4);
@@ -106,7 +106,7 @@ fn the_slots_of_hedges_do_not_use_up_the_window_of_the_leader() {
 
 #[test]
 fn the_leader_gives_no_slot_to_a_command_that_it_cannot_send_soon() {
-    let mut leader = Cluster::tuned(|config| config.limits.inflight_bytes_max = 1).into_node(1);
+    let mut leader = three_voters_with(|config| config.limits.inflight_bytes_max = 1).into_node(1);
     (1..=5).for_each(|sequence| leader.propose(sequence));
     assert_eq!((leader.last(), leader.rejections()), (2, vec![]));
 }

@@ -10,10 +10,10 @@ use crate::common::*;
 /// A priority above every random priority in these tests.
 const HIGH: u64 = u64::MAX - 1;
 
-/// Returns a cluster whose leader is off. Node 2 drives slot 2, and its requests of this step are in its outbox.
+/// Returns a cluster whose leader is paused. Node 2 drives slot 2, and its requests of this step are in its outbox.
 fn hedging_in(step: u64) -> Cluster {
-    let mut cluster = Cluster::of_three();
-    cluster.off.insert(1);
+    let mut cluster = three_voters();
+    cluster.paused.insert(1);
     cluster.node(2).propose(1);
     cluster.node(2).tick(DELAY_MS);
     (4..step).for_each(|_| cluster.round_trip());
@@ -34,7 +34,7 @@ fn response_to(node: &QuePaxaNode, proposer_boot: u64) -> Message {
 
 #[test]
 fn the_fast_path_takes_one_round_trip_and_one_write_without_a_slot_state() {
-    let mut cluster = Cluster::of_three();
+    let mut cluster = three_voters();
     let before = [1, 2, 3].map(|id| cluster.node(id).durable.0);
     cluster.node(1).propose(1);
     cluster.round_trip();
@@ -67,7 +67,7 @@ fn the_slow_path_takes_three_round_trips_and_three_syncs() {
 
 #[test]
 fn the_leader_counts_its_own_register_only_after_the_sync() {
-    let mut node = Cluster::of_three().into_node(1);
+    let mut node = three_voters().into_node(1);
     node.propose(1);
     let recorded = vec![(LogIndex(2), LogIndex(2))];
     node.receive(2, message(Body::RunRecorded(RunRecorded { epoch: EPOCH, store: None, recorded, refused: vec![] })));

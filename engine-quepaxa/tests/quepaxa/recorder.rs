@@ -67,7 +67,7 @@ fn the_order_of_arrival_does_not_break_a_tie() {
 
 #[test]
 fn a_trimmed_slot_is_not_empty() {
-    let mut cluster = Cluster::of_three();
+    let mut cluster = three_voters();
     cluster.node(1).propose(1);
     cluster.run(10);
     let mut node = cluster.into_node(2);
@@ -84,7 +84,7 @@ fn a_trimmed_slot_is_not_empty() {
 
 #[test]
 fn an_evicted_value_is_read_from_the_log_before_it_is_reported() {
-    let mut node = Cluster::tuned(|config| config.limits.cache_bytes_max = 0).into_node(2);
+    let mut node = three_voters_with(|config| config.limits.cache_bytes_max = 0).into_node(2);
     node.receive(1, record_run(2, value(1)));
     node.sync();
     node.receive(3, record_of(2, SlotRequest { wants_value: true, ..named(4, proposal(5, 3).rank) }));
@@ -97,7 +97,7 @@ fn an_evicted_value_is_read_from_the_log_before_it_is_reported() {
 
 #[test]
 fn the_leader_is_refused_although_the_other_proposal_is_evicted() {
-    let mut node = Cluster::tuned(|config| config.limits.cache_bytes_max = 0).into_node(2);
+    let mut node = three_voters_with(|config| config.limits.cache_bytes_max = 0).into_node(2);
     node.receive(3, record(2, 4, proposal(5, 3)));
     node.sync();
     node.receive(1, record_run(2, value(1)));
@@ -107,7 +107,7 @@ fn the_leader_is_refused_although_the_other_proposal_is_evicted() {
 
 #[test]
 fn an_entry_that_is_replaced_while_it_is_read_is_not_taken_for_its_successor() {
-    let mut node = Cluster::tuned(|config| config.limits.cache_bytes_max = 0).into_node(2);
+    let mut node = three_voters_with(|config| config.limits.cache_bytes_max = 0).into_node(2);
     node.receive(3, record(3, 4, proposal(5, 3)));
     node.sync();
     node.restart(0);
@@ -126,7 +126,7 @@ fn an_entry_that_is_replaced_while_it_is_read_is_not_taken_for_its_successor() {
 
 #[test]
 fn a_recorder_that_lags_serves_more_values_than_fit_in_its_memory() {
-    let mut node = Cluster::tuned(|config| {
+    let mut node = three_voters_with(|config| {
         config.limits.cache_bytes_max = 0;
         config.limits.uncommitted_bytes_max = 4 * Entry::FLAT_BYTES;
     })

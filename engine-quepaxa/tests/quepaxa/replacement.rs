@@ -27,8 +27,8 @@ fn changes_of_leader(cluster: &mut Cluster) -> u64 {
 #[test]
 fn the_leadership_settles_on_the_node_that_reaches_both_ends_of_a_cut_link() {
     for clients in [&[][..], &[1, 3]] {
-        let mut cluster = Cluster::tuned(replacing);
-        cluster.cut = [(1, 3)].into();
+        let mut cluster = three_voters_with(replacing);
+        cluster.cut_links = [(1, 3)].into();
         run_with_load(&mut cluster, clients, 1000);
         assert_eq!([1, 2, 3].map(|id| cluster.node(id).status().leader), [Some(NodeId(2)); 3]);
         assert!(changes_of_leader(&mut cluster) <= 2, "clients at {clients:?}");
@@ -39,8 +39,8 @@ fn the_leadership_settles_on_the_node_that_reaches_both_ends_of_a_cut_link() {
 fn a_leader_with_a_higher_priority_is_not_replaced() {
     let mut members: Membership = voters(&[1, 2, 3]);
     members.members.get_mut(&NodeId(1)).unwrap().priority = 1;
-    let mut cluster = Cluster::of(&members, replacing);
-    cluster.cut = [(1, 3)].into();
+    let mut cluster = cluster_of(&members, replacing);
+    cluster.cut_links = [(1, 3)].into();
     run_with_load(&mut cluster, &[3], 1000);
     assert_eq!(changes_of_leader(&mut cluster), 0);
     assert_eq!(cluster.slots_of(request(3, 490)).len(), 1);
@@ -49,8 +49,8 @@ fn a_leader_with_a_higher_priority_is_not_replaced() {
 /// Every leader looks slow if all forwarded commands are lost.
 #[test]
 fn nodes_that_keep_replacing_each_other_back_off() {
-    let mut cluster = Cluster::tuned(replacing);
-    cluster.loses = Box::new(|_, message| matches!(message.body, Body::Forward(..)));
+    let mut cluster = three_voters_with(replacing);
+    cluster.loses = Box::new(|_, _, message| matches!(message.body, Body::Forward(..)));
     for sequence in 1..=500 {
         let follower = if cluster.node(1).role() == Role::Leader { 3 } else { 1 };
         cluster.node(follower).propose(sequence);

@@ -36,9 +36,9 @@ fn carries(message: &Message, origin: u64) -> bool {
 /// Lists the receivers of the messages that carry the first command of `origin`, and loses the first `lost` of them.
 fn list_copies(cluster: &mut Cluster, origin: u64, lost: usize) -> Rc<RefCell<Vec<u64>>> {
     let copies = Rc::new(RefCell::new(Vec::new()));
-    let (list, off) = (copies.clone(), cluster.off.clone());
-    cluster.loses = Box::new(move |to, message| {
-        let is_copy = carries(message, origin) && !off.contains(&to);
+    let (list, paused) = (copies.clone(), cluster.paused.clone());
+    cluster.loses = Box::new(move |_, to, message| {
+        let is_copy = carries(message, origin) && !paused.contains(&to);
         list.borrow_mut().extend(is_copy.then_some(to));
         is_copy && list.borrow().len() <= lost
     });
@@ -47,14 +47,14 @@ fn list_copies(cluster: &mut Cluster, origin: u64, lost: usize) -> Rc<RefCell<Ve
 
 /// Returns a cluster whose leader has failed after its first command has reached these followers.
 fn after_failure(bytes: usize, holders: &[u64]) -> Cluster {
-    let mut cluster = Cluster::of_three();
+    let mut cluster = three_voters();
     if !holders.is_empty() {
         propose(&mut cluster, 1, bytes);
     }
     for (to, run) in cluster.node(1).sent().into_iter().filter(|(to, _)| holders.contains(to)) {
         cluster.node(to).receive(1, run);
     }
-    cluster.off.insert(1);
+    cluster.paused.insert(1);
     cluster.settle();
     cluster
 }
@@ -149,8 +149,8 @@ fn a_value_is_sent_again_to_a_recorder_that_has_lost_it_in_a_restart() {
 
 #[test]
 fn a_value_that_a_recorder_has_refused_on_the_fast_path_is_not_sent_again() {
-    let mut cluster = Cluster::of_three();
-    cluster.off.insert(3);
+    let mut cluster = three_voters();
+    cluster.paused.insert(3);
     cluster.node(2).receive(3, record(2, 4, proposal(1, 3)));
     let copies = list_copies(&mut cluster, 1, 0);
     cluster.node(1).propose(1);
@@ -188,7 +188,7 @@ fn a_name_does_not_match_the_value_of_an_earlier_epoch() {
 #[test]
 fn a_recorder_has_the_values_of_its_register_after_a_restart() {
     for cache_bytes_max in [0, 1 << 20] {
-        let mut node = Cluster::tuned(|config| config.limits.cache_bytes_max = cache_bytes_max).into_node(2);
+        let mut node = three_voters_with(|config| config.limits.cache_bytes_max = cache_bytes_max).into_node(2);
         node.receive(3, record(2, 4, proposal(3, 3)));
         node.receive(1, record(2, 4, proposal(8, 1)));
         node.sync();
@@ -221,7 +221,7 @@ fn a_proposer_does_not_count_a_response_whose_value_it_lacks() {
 fn the_slots_of_a_window_share_one_request_response_and_decision_in_each_step() {
     let mut cluster = after_failure(SMALL, &[]);
     (2..50).for_each(|slot| cluster.node(2).receive(1, record_run(slot, Value::NOOP)));
-    cluster.loses = Box::new(|_, message| {
+    cluster.loses = Box::new(|_, _, message| {
         let runs = match &message.body {
             Body::Record(requests) => requests.runs().len(),
             Body::Recorded(recorded) => recorded.slots.runs().len(),

@@ -1,15 +1,13 @@
 //! Raft's messages in short form, a leader, and a small cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::{
-    AppliedMembership, Ballot, Engine, EngineConfig, Input, LogId, LogIndex, Membership, NodeId, Role, SharedEntry,
-};
+use consensus_api::{AppliedMembership, Ballot, Input, LogId, LogIndex, Membership, NodeId, Role, SharedEntry};
 use engine_core::EngineMessage;
 use engine_raft::RaftProtocol;
 use engine_raft::message::{Append, AppendOutcome, AppendReply, Heartbeat, HeartbeatReply, Message, RequestVote, Vote};
+use testkit::Cluster;
 pub(crate) use testkit::node::*;
 
 pub(crate) type RaftNode = testkit::node::ProtocolNode<RaftProtocol>;
@@ -102,69 +100,13 @@ pub(crate) fn leader() -> RaftNode {
     node
 }
 
-/// Nodes whose messages arrive at once. Nodes in `cut` send and receive nothing.
-pub(crate) struct Cluster {
-    pub(crate) nodes: BTreeMap<u64, RaftNode>,
-    pub(crate) cut: BTreeSet<u64>,
+/// Creates these nodes, of which the `founders` are the voters. The nodes tick every 2 ms.
+pub(crate) fn cluster_of(ids: &[u64], founders: &[u64]) -> Cluster<RaftProtocol> {
+    Cluster::new(ids.iter().copied(), &voters(founders), |_| {}).with_tick_ms(2)
 }
 
-impl Cluster {
-    pub(crate) fn of(ids: &[u64], founders: &[u64], settings: impl Fn(u64) -> EngineConfig) -> Cluster {
-        let node = |id: u64| (id, RaftNode::on(settings(id), voters(founders), Disk::default()));
-        Cluster { nodes: ids.iter().copied().map(node).collect(), cut: BTreeSet::new() }
-    }
-
-    pub(crate) fn node(&mut self, id: u64) -> &mut RaftNode {
-        self.nodes.get_mut(&id).unwrap()
-    }
-
-    pub(crate) fn leader(&self) -> u64 {
-        self.nodes.values().find(|node| node.role() == Role::Leader).expect("a leader").id().0
-    }
-
-    pub(crate) fn members(&self, id: u64) -> Membership {
-        Membership::clone(&self.nodes[&id].engine.status().membership)
-    }
-
-    /// Delivers, writes and applies until nothing is left to do.
-    pub(crate) fn settle(&mut self) {
-        loop {
-            let mut sent = Vec::new();
-            for (id, node) in &mut self.nodes {
-                node.sync();
-                node.apply();
-                node.serve_log_reads();
-                sent.extend(node.sent_any().into_iter().map(|(to, message)| (*id, to, message)));
-            }
-            sent.retain(|(from, to, _)| {
-                !self.cut.contains(from) && !self.cut.contains(to) && self.nodes.contains_key(to)
-            });
-            if sent.is_empty() {
-                return;
-            }
-            for (from, to, message) in sent {
-                self.node(to).receive_any(from, message);
-            }
-        }
-    }
-
-    /// Lets time pass in steps of 2 ms.
-    pub(crate) fn run(&mut self, millis: u64) {
-        for _ in 0..millis.div_ceil(2) {
-            self.nodes.values_mut().for_each(|node| node.tick(2));
-            self.settle();
-        }
-    }
-
-    pub(crate) fn elect(&mut self, id: u64) {
-        self.node(id).step(Input::Campaign);
-        self.settle();
-        assert_eq!(self.node(id).role(), Role::Leader);
-    }
-
-    /// Requests a membership change at this node.
-    pub(crate) fn change(&mut self, at: u64, sequence: u64, target: Membership) {
-        self.node(at).change(sequence, target);
-        self.settle();
-    }
+/// Requests a membership change at node `at`, and lets the cluster settle.
+pub(crate) fn change_members(cluster: &mut Cluster<RaftProtocol>, at: u64, sequence: u64, target: Membership) {
+    cluster.node(at).change(sequence, target);
+    cluster.settle();
 }

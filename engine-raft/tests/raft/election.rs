@@ -89,15 +89,15 @@ fn a_learner_votes_but_does_not_campaign() {
 /// The counter-example at the top of `src/election.rs`.
 #[test]
 fn a_learner_whose_log_blocks_every_voter_is_elected_and_hands_over() {
-    let mut cluster = Cluster::of(&[1, 2, 3, 4, 5], &[1, 2, 3], config);
+    let mut cluster = cluster_of(&[1, 2, 3, 4, 5], &[1, 2, 3]);
     cluster.elect(2);
     let mut members = voters(&[1, 2, 3, 4, 5]);
     members.learners = members.voters.split_off(&NodeId(4));
-    cluster.change(2, 1, members);
+    change_members(&mut cluster, 2, 1, members);
     cluster.run(20);
-    cluster.cut.insert(2);
-    cluster.change(2, 2, Membership { version: 1, ..voters(&[1, 2, 3, 4, 5]) });
-    assert!(cluster.members(2).is_joint());
+    cluster.partitioned.insert(2);
+    change_members(&mut cluster, 2, 2, Membership { version: 1, ..voters(&[1, 2, 3, 4, 5]) });
+    assert!(cluster.nodes[&2].membership().is_joint());
 
     cluster.node(1).step(Input::Campaign);
     for (from, to) in [(1, 3), (3, 1)] {
@@ -106,15 +106,15 @@ fn a_learner_whose_log_blocks_every_voter_is_elected_and_hands_over() {
             cluster.node(to).receive(from, message);
         }
     }
-    cluster.cut.insert(3);
+    cluster.partitioned.insert(3);
     cluster.run(20);
     assert_eq!(cluster.leader(), 1);
 
     cluster.nodes.remove(&1);
-    cluster.cut.clear();
+    cluster.partitioned.clear();
     cluster.run(3000);
     let leader = cluster.leader();
-    assert!([2, 3].contains(&leader) && !cluster.members(leader).is_joint(), "node {leader} leads");
+    assert!([2, 3].contains(&leader) && !cluster.nodes[&leader].membership().is_joint(), "node {leader} leads");
     assert!(cluster.node(leader).ballot().round >= 4, "a learner has led in between");
 }
 

@@ -56,15 +56,15 @@ fn timeout_now_is_not_sent_in_the_last_interval() {
 
 #[test]
 fn a_successor_may_be_elected_after_the_transfer_has_failed() {
-    let mut cluster = Cluster::of(&[1, 2, 3], &[1, 2, 3], config);
+    let mut cluster = cluster_of(&[1, 2, 3], &[1, 2, 3]);
     cluster.elect(1);
     cluster.node(1).transfer(1, Some(3));
     assert_eq!(successors(cluster.node(1)), [3]);
-    cluster.cut = [3].into();
+    cluster.partitioned = [3].into();
     cluster.run(110);
     assert_eq!(cluster.node(1).rejections(), [Rejection::TransferFailed { to: Some(NodeId(3)) }]);
     assert_eq!(cluster.nodes[&1].role(), Role::Leader);
-    cluster.cut.clear();
+    cluster.partitioned.clear();
     cluster.node(3).receive(1, timeout_now(1, 1));
     cluster.settle();
     assert_eq!(cluster.nodes[&3].role(), Role::Leader);
@@ -72,7 +72,7 @@ fn a_successor_may_be_elected_after_the_transfer_has_failed() {
 
 #[test]
 fn a_follower_forwards_a_transfer_request() {
-    let mut cluster = Cluster::of(&[1, 2, 3], &[1, 2, 3], config);
+    let mut cluster = cluster_of(&[1, 2, 3], &[1, 2, 3]);
     cluster.elect(1);
     cluster.node(2).transfer(1, Some(3));
     cluster.settle();
@@ -122,11 +122,10 @@ fn a_learner_does_not_campaign_on_timeout_now() {
 #[test]
 fn a_transfer_with_leases_is_as_fast_as_without() {
     for lease in [None, Some(LeaseTiming::default())] {
-        let mut cluster = Cluster::of(&[1, 2, 3], &[1, 2, 3], |id| {
-            let mut config = config(id);
-            config.timing.lease = lease;
-            config
-        });
+        let mut cluster = testkit::Cluster::<engine_raft::RaftProtocol>::new(1..=3, &voters(&[1, 2, 3]), |config| {
+            config.timing.lease = lease
+        })
+        .with_tick_ms(2);
         cluster.elect(1);
         cluster.run(30);
         for (sequence, to) in (1..).zip([2, 3, 1]) {
@@ -141,18 +140,18 @@ fn a_transfer_with_leases_is_as_fast_as_without() {
 
 #[test]
 fn a_membership_change_completes_despite_a_transfer() {
-    let mut cluster = Cluster::of(&[1, 2, 3, 4, 5], &[1, 2, 3], config);
+    let mut cluster = cluster_of(&[1, 2, 3, 4, 5], &[1, 2, 3]);
     cluster.elect(1);
-    cluster.change(1, 1, members(0, &[1, 2, 3], &[4, 5]));
-    cluster.cut = [4, 5].into();
+    change_members(&mut cluster, 1, 1, members(0, &[1, 2, 3], &[4, 5]));
+    cluster.partitioned = [4, 5].into();
     cluster.node(1).change(2, members(1, &[1, 4, 5], &[]));
     cluster.settle();
     assert!(cluster.nodes[&1].engine.status().is_changing, "the new voters are partitioned");
     cluster.node(1).transfer(3, Some(2));
     cluster.settle();
-    cluster.cut.clear();
+    cluster.partitioned.clear();
     cluster.run(300);
-    assert_eq!(cluster.members(5), members(3, &[1, 4, 5], &[]));
+    assert_eq!(cluster.nodes[&5].membership(), members(3, &[1, 4, 5], &[]));
     let leaders: Vec<u64> =
         cluster.nodes.values().filter(|node| node.role() == Role::Leader).map(|it| it.id().0).collect();
     assert!(leaders.len() == 1 && [1, 4, 5].contains(&leaders[0]), "{leaders:?}");

@@ -4,6 +4,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+pub mod cluster;
 pub mod engine;
 pub mod lease_rules;
 pub mod log_store;
@@ -13,3 +14,5 @@ pub mod slow_rules;
 pub mod snapshot_store;
 pub mod store;
 pub mod transport;
+
+pub use cluster::Cluster;

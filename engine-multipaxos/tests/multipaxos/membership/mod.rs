@@ -21,7 +21,6 @@ use engine_core::leader_transfer::TimeoutNow;
 use engine_multipaxos::message::{Message, PreVote, PreVoteReply, ReadReport};
 use engine_multipaxos::options::{IMMEDIATE_CHANGES, PIPELINED_CHANGES};
 
-use crate::cluster::Cluster;
 use crate::common::*;
 
 /// α.

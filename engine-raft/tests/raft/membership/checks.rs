@@ -19,14 +19,14 @@ fn a_change_is_rejected_until_the_leader_has_committed_an_entry_of_its_term() {
 
 #[test]
 fn of_two_leaders_that_change_the_same_members_only_one_has_a_majority() {
-    let mut cluster = Cluster::of(&[1, 2, 3, 4, 5], &[1, 2, 3, 4], config);
+    let mut cluster = cluster_of(&[1, 2, 3, 4, 5], &[1, 2, 3, 4]);
     cluster.elect(1);
-    cluster.change(1, 1, members(0, &[1, 2, 3, 4], &[5]));
+    change_members(&mut cluster, 1, 1, members(0, &[1, 2, 3, 4], &[5]));
     // S1 adds S5 in its own log alone.
-    cluster.cut = [1].into();
-    cluster.change(1, 2, members(1, &[1, 2, 3, 4, 5], &[]));
+    cluster.partitioned = [1].into();
+    change_members(&mut cluster, 1, 2, members(1, &[1, 2, 3, 4, 5], &[]));
     // S2 is elected by S2, S3 and S4, and reaches only S3. Without S1 these two would be a majority.
-    cluster.cut = [1, 2].into();
+    cluster.partitioned = [1, 2].into();
     cluster.node(2).step(Input::Campaign);
     cluster.node(2).sync();
     let request = cluster.node(2).sent_to(3).pop().unwrap();
@@ -36,13 +36,13 @@ fn of_two_leaders_that_change_the_same_members_only_one_has_a_majority() {
         let vote = cluster.node(voter).sent_to(2).pop().unwrap();
         cluster.node(2).receive(voter, vote);
     }
-    cluster.cut = [1, 4, 5].into();
+    cluster.partitioned = [1, 4, 5].into();
     cluster.settle();
     let committed = cluster.nodes[&2].commit();
-    cluster.change(2, 1, members(1, &[2, 3, 4], &[5]));
+    change_members(&mut cluster, 2, 1, members(1, &[2, 3, 4], &[5]));
     assert_eq!(cluster.nodes[&2].role(), Role::Leader);
     // S1 is elected by S1, S4 and S5, a majority of five.
-    cluster.cut = [2, 3].into();
+    cluster.partitioned = [2, 3].into();
     cluster.node(1).advance_clock(200);
     for _ in 0..2 {
         cluster.node(1).step(Input::Campaign);
@@ -174,10 +174,10 @@ fn a_learner_replicates_the_log_but_counts_towards_no_quorum() {
 
 #[test]
 fn a_follower_forwards_a_change_and_returns_its_rejection() {
-    let mut cluster = Cluster::of(&[1, 2, 3, 4], &[1, 2, 3], config);
+    let mut cluster = cluster_of(&[1, 2, 3, 4], &[1, 2, 3]);
     cluster.elect(1);
-    cluster.change(2, 1, members(0, &[1, 2, 3], &[4]));
-    assert_eq!(cluster.members(3), members(1, &[1, 2, 3], &[4]));
-    cluster.change(4, 1, members(0, &[1], &[]));
+    change_members(&mut cluster, 2, 1, members(0, &[1, 2, 3], &[4]));
+    assert_eq!(cluster.nodes[&3].membership(), members(1, &[1, 2, 3], &[4]));
+    change_members(&mut cluster, 4, 1, members(0, &[1], &[]));
     assert_eq!(cluster.node(4).rejections(), [Rejection::MembershipChanged { expected: 0, current: 1 }]);
 }

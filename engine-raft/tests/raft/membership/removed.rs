@@ -31,9 +31,9 @@ fn a_leader_that_removes_itself_transfers_its_leadership_once_that_is_committed(
 
 #[test]
 fn the_remaining_members_continue_after_the_leader_removes_itself() {
-    let mut cluster = Cluster::of(&[1, 2, 3], &[1, 2, 3], config);
+    let mut cluster = cluster_of(&[1, 2, 3], &[1, 2, 3]);
     cluster.elect(1);
-    cluster.change(1, 1, members(0, &[2, 3], &[]));
+    change_members(&mut cluster, 1, 1, members(0, &[2, 3], &[]));
     let next = [2, 3].into_iter().find(|id| cluster.nodes[id].role() == Role::Leader).expect("a leader");
     assert_eq!(cluster.nodes[&1].role(), Role::Learner);
     cluster.node(next).propose(9);
@@ -45,30 +45,30 @@ fn the_remaining_members_continue_after_the_leader_removes_itself() {
 
 #[test]
 fn a_leader_that_stops_before_its_removal_is_committed_leads_again_to_commit_it() {
-    let mut cluster = Cluster::of(&[1, 2], &[1, 2], config);
+    let mut cluster = cluster_of(&[1, 2], &[1, 2]);
     cluster.elect(1);
-    cluster.cut = [2].into();
-    cluster.change(1, 1, members(0, &[2], &[]));
+    cluster.partitioned = [2].into();
+    change_members(&mut cluster, 1, 1, members(0, &[2], &[]));
     cluster.node(1).restart(0);
     assert_eq!(cluster.nodes[&1].role(), Role::Follower, "the other is not elected without its vote or its log");
-    cluster.cut.clear();
+    cluster.partitioned.clear();
     cluster.run(1_000);
     assert_eq!(cluster.nodes[&2].role(), Role::Leader);
-    assert_eq!((cluster.nodes[&1].role(), cluster.members(2)), (Role::Learner, members(1, &[2], &[])));
+    assert_eq!((cluster.nodes[&1].role(), cluster.nodes[&2].membership()), (Role::Learner, members(1, &[2], &[])));
 }
 
 #[test]
 fn a_removed_node_that_does_not_know_it_cannot_disturb_the_cluster() {
-    let mut cluster = Cluster::of(&[1, 2, 3, 4], &[1, 2, 3, 4], config);
+    let mut cluster = cluster_of(&[1, 2, 3, 4], &[1, 2, 3, 4]);
     cluster.elect(1);
-    cluster.cut = [4].into();
-    cluster.change(1, 1, members(0, &[1, 2, 3], &[]));
+    cluster.partitioned = [4].into();
+    change_members(&mut cluster, 1, 1, members(0, &[1, 2, 3], &[]));
     cluster.run(500);
     assert_eq!(cluster.nodes[&1].connected_ids(), [1, 2, 3]);
-    cluster.cut.clear();
+    cluster.partitioned.clear();
     cluster.run(2_000);
     assert_eq!((cluster.nodes[&1].role(), cluster.nodes[&1].ballot().round), (Role::Leader, 1));
-    assert_eq!(cluster.members(4).version, 0, "it still sends pre-votes, which are rejected");
+    assert_eq!(cluster.nodes[&4].membership().version, 0, "it still sends pre-votes, which are rejected");
     let last = log_id(9, 9, 4);
     cluster.node(2).receive(4, request_vote(7, 4, last));
     assert_eq!(cluster.nodes[&2].ballot().round, 1, "so is a campaign without a pre-vote");

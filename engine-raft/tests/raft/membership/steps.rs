@@ -158,7 +158,7 @@ fn the_last_voter_keeps_its_lease_grant_to_a_removed_leader_after_a_restart() {
 
 #[test]
 fn a_cluster_grows_from_one_to_five_and_shrinks_again_while_clients_write() {
-    let mut cluster = Cluster::of(&[1, 2, 3, 4, 5], &[1], config);
+    let mut cluster = cluster_of(&[1, 2, 3, 4, 5], &[1]);
     cluster.run(20);
     let steps: [(&[u64], &[u64]); 6] = [
         (&[1], &[2, 3]),
@@ -170,9 +170,9 @@ fn a_cluster_grows_from_one_to_five_and_shrinks_again_while_clients_write() {
     ];
     for (sequence, (voting, learning)) in (10..).zip(steps) {
         let leader = cluster.leader();
-        let version = cluster.members(leader).version;
+        let version = cluster.nodes[&leader].membership().version;
         cluster.node(leader).propose(100 + sequence);
-        cluster.change(leader, sequence, members(version, voting, learning));
+        change_members(&mut cluster, leader, sequence, members(version, voting, learning));
         cluster.run(400);
         let leader = &cluster.nodes[&cluster.leader()];
         assert!(leader.membership().same_members(&members(0, voting, learning)), "{:?}", leader.membership());
