@@ -93,16 +93,13 @@ fn a_rejected_pre_vote_raises_the_candidates_ballot() {
 }
 
 #[test]
-fn a_learner_never_campaigns_but_promises() {
+fn a_learner_without_a_leader_only_asks_for_chosen_values() {
     let mut node = PaxosNode::on(config(9), voters(&[1, 2, 3]), Disk::default());
     node.tick(10_000);
     node.step(Input::Campaign);
     let sent = node.sent();
     assert!(sent.iter().all(|(_, message)| matches!(message, Message::LearnRequest(_))), "it asks for chosen values");
     assert_eq!((node.role(), sent.len()), (Role::Learner, 3));
-    node.receive(2, prepare(ballot(1, 2), 1));
-    node.sync();
-    assert_eq!(node.sent(), [(2, promise(ballot(1, 2), 1, Vec::new(), None, 0))]);
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! Log compaction: trimming, snapshots for peers and candidates, and installed snapshots.
+//! Log compaction: trimming, snapshots for peers and candidates, and installed snapshots. `shared_rules.rs` has the
+//! rules that Raft shares.
 
 use std::sync::Arc;
 
@@ -6,8 +7,9 @@ use consensus_api::{
     AppliedMembership, Engine, Input, LogId, LogIndex, LogTime, MonoTime, NodeId, Payload, Role, SendSnapshot,
 };
 use engine_core::EngineMessage;
-use engine_multipaxos::MultiPaxos;
 use engine_multipaxos::message::Message;
+use engine_multipaxos::{MultiPaxos, MultiPaxosProtocol};
+use testkit::snapshot_rules::run_with_a_blank_peer;
 
 use crate::common::*;
 
@@ -84,25 +86,6 @@ fn entries_that_a_snapshot_covers_are_not_applied() {
     node.engine.step(node.now, Input::EntriesRead { id: request.id, entries });
     node.step(snapshot(7));
     assert_eq!(emitted(&node), [8, 9]);
-}
-
-#[test]
-fn a_leader_steps_down_if_a_snapshot_is_ahead_of_it() {
-    let mut node = leader();
-    node.propose(1);
-    node.step(snapshot(3));
-    assert_eq!((node.role(), node.commit()), (Role::Follower, 3));
-}
-
-#[test]
-fn an_installed_snapshot_keeps_the_promise() {
-    let mut node = PaxosNode::with_disk(1, disk(&[(1, 2)], ballot(7, 3), 1));
-    node.disk.trim(LogId { index: LogIndex(6), ballot: ballot(4, 2) });
-    node.step(snapshot(6));
-    assert!(node.unsynced.iter().all(|write| write.hard_state.is_none()));
-    node.disk.applied = LogIndex(6);
-    node.restart(node.unsynced.len());
-    assert_eq!((node.ballot(), node.commit()), (ballot(7, 3), 6));
 }
 
 /// Node 1 of three knows slots 1 to 7 to be chosen, has accepted 8 and 9, and has trimmed the first 5.
@@ -240,27 +223,8 @@ fn a_candidate_does_not_collect_slots_that_it_will_learn() {
 }
 
 #[test]
-fn a_node_leads_although_its_only_peer_needs_a_snapshot() {
-    let (mut ahead, mut behind) = (compacted(), PaxosNode::blank(2));
-    for _ in 0..300 {
-        for (to, message) in ahead.sent() {
-            if to == 2 {
-                behind.receive(1, message);
-            }
-        }
-        for (to, message) in behind.sent() {
-            if to == 1 {
-                ahead.receive(2, message);
-            }
-        }
-        for node in [&mut ahead, &mut behind] {
-            node.tick(5);
-            node.sync();
-            node.serve_log_reads();
-        }
+fn a_leader_commits_with_a_peer_that_needs_a_snapshot() {
+    for (ahead, _) in run_with_a_blank_peer::<MultiPaxosProtocol>() {
+        assert_eq!(ahead.commit(), 9, "the peer accepts entries after the base before it has a snapshot");
     }
-    assert_eq!((ahead.role(), behind.role()), (Role::Leader, Role::Follower));
-    assert_eq!((ahead.commit(), behind.commit()), (9, 0), "it accepts entries after the base before it has a snapshot");
-    assert!(ahead.snapshots.iter().all(|request| *request == SendSnapshot { to: NodeId(2), at_least: LogIndex(5) }));
-    assert!((1..=16).contains(&ahead.snapshots.len()), "requested once per election timeout");
 }

@@ -1,7 +1,5 @@
 //! Leadership transfer. `shared_rules.rs` has the rules that Raft shares.
 
-use std::collections::BTreeSet;
-
 use consensus_api::{Ballot, LeaseTiming, LogIndex};
 use engine_core::leader_transfer::TimeoutNow;
 use engine_multipaxos::message::{Message, Prepare, ReadQuery};
@@ -55,41 +53,4 @@ fn a_transfer_does_not_release_grants_to_an_earlier_leader() {
     node.advance_clock(50);
     node.receive(3, Message::Prepare(prepare));
     assert_eq!(node.ballot(), ballot(3, 3));
-}
-
-#[test]
-fn a_transfer_takes_a_few_round_trips_and_neither_loses_nor_repeats_a_command() {
-    let mut cluster =
-        testkit::Cluster::<engine_multipaxos::MultiPaxosProtocol>::new(1..=3, &voters(&[1, 2, 3]), |_| {})
-            .with_tick_ms(5);
-    cluster.run(500);
-    let old = cluster.leader();
-    let to = (1..=3).find(|id| *id != old).unwrap();
-    let ids: Vec<_> = (0..5).map(|_| cluster.propose(old)).collect();
-    cluster.transfer(old, Some(to));
-    cluster.run(30);
-    assert_eq!(cluster.leader(), to, "long before an election timeout");
-    cluster.run(100);
-    assert!((1..=3).all(|at| ids.iter().all(|id| cluster.has_applied(at, *id))));
-    assert_eq!(cluster.node(old).rejections(), []);
-}
-
-#[test]
-fn a_follower_forwards_a_transfer_request_and_the_default_successor_is_the_most_advanced_voter() {
-    let mut cluster =
-        testkit::Cluster::<engine_multipaxos::MultiPaxosProtocol>::new(1..=3, &voters(&[1, 2, 3]), |_| {})
-            .with_tick_ms(5);
-    cluster.run(500);
-    let old = cluster.leader();
-    let others: BTreeSet<u64> = (1..=3).filter(|id| *id != old).collect();
-    let lagging = *others.first().unwrap();
-    let mut stopped = cluster.nodes.remove(&lagging).unwrap();
-    cluster.propose(old);
-    cluster.run(50);
-    stopped.transfer(2, None);
-    cluster.run(10);
-    cluster.nodes.insert(lagging, stopped);
-    cluster.transfer(*others.last().unwrap(), None);
-    cluster.run(40);
-    assert_eq!(cluster.leader(), *others.last().unwrap());
 }

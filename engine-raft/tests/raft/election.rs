@@ -62,28 +62,14 @@ fn a_rejected_pre_vote_raises_the_candidates_term() {
 }
 
 #[test]
-fn a_vote_request_is_repeated_every_interval() {
-    let mut node = RaftNode::blank(1);
-    node.step(Input::Campaign);
-    node.sync();
-    node.sent();
-    node.tick(9);
-    assert_eq!(node.sent(), []);
-    node.tick(1);
-    assert!(matches!(&node.sent()[..], [(2, Message::RequestVote(_)), (3, Message::RequestVote(_))]));
-}
-
-#[test]
-fn a_learner_votes_but_does_not_campaign() {
+fn a_learner_without_a_leader_sends_nothing() {
     let mut members = voters(&[2, 3]);
     members.learners.insert(NodeId(1));
     let mut node = RaftNode::on(config(1), members, Disk::default());
     node.tick(10_000);
     node.step(Input::Campaign);
-    assert_eq!((node.role(), node.ballot().round), (Role::Learner, 0));
-    node.receive(2, request_vote(1, 2, log_start()));
     node.sync();
-    assert_eq!(node.sent_to(2), [vote(1, 2, true)], "it may have been promoted without knowing it");
+    assert_eq!(node.sent(), []);
 }
 
 /// The counter-example at the top of `src/election.rs`.

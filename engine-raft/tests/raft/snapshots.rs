@@ -1,9 +1,11 @@
-//! Log compaction: trimming, snapshots for peers, and installed snapshots.
+//! Log compaction: trimming, snapshots for peers, and installed snapshots. `shared_rules.rs` has the rules that
+//! Multi-Paxos shares.
 
-use consensus_api::{Engine, Input, LogId, LogIndex, LogTime, NodeId, Role, SendSnapshot, encode_ballot};
+use consensus_api::{Engine, Input, LogId, LogIndex, LogTime, NodeId, Role, encode_ballot};
 use engine_core::EngineMessage;
-use engine_raft::Raft;
 use engine_raft::message::{AppendOutcome, AppendReply, Conflict, Message, Nack};
+use engine_raft::{Raft, RaftProtocol};
+use testkit::snapshot_rules::run_with_a_blank_peer;
 
 use crate::common::*;
 
@@ -87,18 +89,6 @@ fn snapshot(base: LogId) -> Input<EngineMessage<Message>> {
 }
 
 #[test]
-fn an_installed_snapshot_keeps_term_and_vote() {
-    let mut node = RaftNode::with_disk(1, disk(&[1], ballot(7, 3), 1));
-    let base = log_id(6, 4, 2);
-    node.disk.trim(base);
-    node.step(snapshot(base));
-    assert!(node.unsynced.iter().all(|write| write.hard_state.is_none()));
-    node.disk.applied = LogIndex(6);
-    node.restart(node.unsynced.len());
-    assert_eq!((node.engine.status().ballot, node.commit()), (ballot(7, 3), 6));
-}
-
-#[test]
 fn a_late_snapshot_keeps_the_entries_of_a_newer_leader() {
     let mut node = RaftNode::with_disk(1, disk(&[2, 2, 2], ballot(2, 0), 0));
     node.receive(3, append(4, 3, log_id(3, 2, 9), vec![entry(4, 4, 3), entry(5, 4, 3)], 0));
@@ -122,7 +112,7 @@ fn a_follower_accepts_the_leaders_entries_after_a_snapshot() {
 }
 
 #[test]
-fn a_leader_steps_down_if_a_snapshot_is_ahead_of_it() {
+fn a_leader_ends_its_term_if_a_snapshot_is_ahead_of_it() {
     let mut node = leader();
     node.propose(1);
     node.propose(2);
@@ -289,39 +279,9 @@ fn a_deposed_leader_does_not_announce_the_commit_index_of_a_later_leaders_snapsh
     }
 }
 
-/// Node 1 of three, whose log of nine entries is committed up to 7 and trimmed up to 5.
-fn compacted() -> RaftNode {
-    let mut disk = Disk { applied: LogIndex(7), ..disk(&[2; 9], ballot(2, 9), 7) };
-    disk.trim(log_id(5, 2, 9));
-    RaftNode::with_disk(1, disk)
-}
-
 #[test]
-fn a_node_leads_although_its_only_peer_needs_a_snapshot() {
-    let (mut ahead, mut behind) = (compacted(), RaftNode::blank(2));
-    for _ in 0..300 {
-        for (to, message) in ahead.sent() {
-            if to == 2 {
-                behind.receive(1, message);
-            }
-        }
-        for (to, message) in behind.sent() {
-            if to == 1 {
-                ahead.receive(2, message);
-            }
-        }
-        for node in [&mut ahead, &mut behind] {
-            node.tick(5);
-            node.sync();
-            node.serve_log_reads();
-        }
+fn a_leader_commits_nothing_with_a_peer_that_needs_a_snapshot() {
+    for (ahead, _) in run_with_a_blank_peer::<RaftProtocol>() {
+        assert_eq!(ahead.commit(), 7, "the peer cannot hold the entries after the base without a snapshot");
     }
-    assert_eq!((ahead.role(), behind.role()), (Role::Leader, Role::Follower));
-    assert_eq!(
-        (ahead.commit(), behind.commit()),
-        (7, 0),
-        "the peer cannot hold the entries after the base without a snapshot"
-    );
-    assert!(ahead.snapshots.iter().all(|request| *request == SendSnapshot { to: NodeId(2), at_least: LogIndex(5) }));
-    assert!((1..=16).contains(&ahead.snapshots.len()), "requested once per election timeout");
 }

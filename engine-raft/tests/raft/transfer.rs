@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use consensus_api::{Engine, Input, LeaseTiming, LogIndex, NodeId, ReadMode, Rejection, Role};
+use consensus_api::{Engine, Input, LogIndex, NodeId, ReadMode, Rejection, Role};
 use engine_core::leader_transfer::TimeoutNow;
 use engine_raft::message::Message;
 
@@ -71,18 +71,6 @@ fn a_successor_may_be_elected_after_the_transfer_has_failed() {
 }
 
 #[test]
-fn a_follower_forwards_a_transfer_request() {
-    let mut cluster = cluster_of(&[1, 2, 3], &[1, 2, 3]);
-    cluster.elect(1);
-    cluster.node(2).transfer(1, Some(3));
-    cluster.settle();
-    assert_eq!((cluster.nodes[&3].role(), cluster.nodes[&1].role()), (Role::Leader, Role::Follower));
-    cluster.node(2).transfer(2, Some(9));
-    cluster.settle();
-    assert_eq!(cluster.node(2).rejections(), [Rejection::NotAVoter { node: NodeId(9) }]);
-}
-
-#[test]
 fn the_default_successor_is_the_most_advanced_active_voter() {
     let mut node = RaftNode::on(config(1), voters(&[1, 2, 3, 4, 5]), Disk::default());
     node.step(Input::Campaign);
@@ -117,25 +105,6 @@ fn a_learner_does_not_campaign_on_timeout_now() {
     let mut node = RaftNode::on(config(4), members(0, &[1, 2, 3], &[4]), Disk::default());
     node.receive(1, timeout_now(1, 1));
     assert_eq!((node.role(), node.ballot().round), (Role::Learner, 1));
-}
-
-#[test]
-fn a_transfer_with_leases_is_as_fast_as_without() {
-    for lease in [None, Some(LeaseTiming::default())] {
-        let mut cluster = testkit::Cluster::<engine_raft::RaftProtocol>::new(1..=3, &voters(&[1, 2, 3]), |config| {
-            config.timing.lease = lease
-        })
-        .with_tick_ms(2);
-        cluster.elect(1);
-        cluster.run(30);
-        for (sequence, to) in (1..).zip([2, 3, 1]) {
-            let leader = cluster.leader();
-            cluster.node(leader).transfer(sequence, Some(to));
-            cluster.settle();
-            assert_eq!(cluster.nodes[&to].role(), Role::Leader, "without waiting for any timeout");
-            cluster.run(4);
-        }
-    }
 }
 
 #[test]

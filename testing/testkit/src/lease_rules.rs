@@ -46,6 +46,9 @@ macro_rules! lease_rules {
             a_transfer_in_a_later_ballot_releases_earlier_grants,
             a_successor_does_not_wait_for_its_grant_to_the_old_leader,
         }
+        $crate::protocol_rules! { @tests $messages, transfer_rules;
+            a_transfer_with_leases_is_as_fast_as_without,
+        }
     };
 }
 

@@ -11,8 +11,10 @@ pub mod log_store;
 pub mod node;
 pub mod protocol_rules;
 pub mod slow_rules;
+pub mod snapshot_rules;
 pub mod snapshot_store;
 pub mod store;
+pub mod transfer_rules;
 pub mod transport;
 
 pub use cluster::Cluster;

@@ -70,7 +70,9 @@ macro_rules! protocol_rules {
             a_vote_request_is_sent_once_the_candidates_ballot_is_durable,
             a_candidates_own_vote_counts_once_it_is_durable,
             a_vote_is_sent_once_it_is_durable_even_if_requested_twice,
+            a_vote_request_is_repeated_every_interval,
             a_vote_for_an_earlier_campaign_does_not_count,
+            a_learner_votes_but_does_not_campaign,
             a_voter_with_a_leader_ignores_other_candidates_unless_forced,
             a_single_voter_leads_at_once_and_commits_with_its_own_disk,
             a_node_with_another_disk_than_the_members_know_is_no_voter,
@@ -87,6 +89,16 @@ macro_rules! protocol_rules {
             a_leader_with_a_dead_follower_does_not_grow_over_a_million_entries,
             a_leader_whose_disk_hangs_rejects_proposals_at_its_memory_limit,
             an_inactive_peer_gets_only_heartbeats_until_it_responds,
+        }
+        $crate::protocol_rules! { @tests $messages, transfer_rules;
+            a_follower_forwards_a_transfer_request,
+            a_forwarded_transfer_without_a_successor_goes_to_the_most_advanced_voter,
+            a_transfer_takes_a_few_round_trips_and_neither_loses_nor_repeats_a_command,
+        }
+        $crate::protocol_rules! { @tests $messages, snapshot_rules;
+            an_installed_snapshot_keeps_the_ballot,
+            a_leader_steps_down_if_a_snapshot_is_ahead_of_it,
+            a_node_leads_although_its_only_peer_needs_a_snapshot,
         }
         $crate::protocol_rules! { @tests $messages, slow_rules;
             a_follower_far_behind_on_a_slow_link_gets_each_entry_once,
@@ -197,6 +209,38 @@ pub fn a_vote_is_sent_once_it_is_durable_even_if_requested_twice<M: ProtocolMess
     node.sync();
     let sent = node.sent();
     assert!(!sent.is_empty() && sent.iter().all(|sent| *sent == (2, M::vote(candidate, &Disk::default()))));
+}
+
+/// Checks that a candidate repeats its vote requests after each heartbeat interval, and no earlier.
+pub fn a_vote_request_is_repeated_every_interval<M: ProtocolMessages>() {
+    let mut node = NodeOf::<M>::blank(1);
+    node.step(Input::Campaign);
+    node.sync();
+    node.sent();
+    let request = M::vote_request(LEADER, &Disk::default(), true, None);
+    for _ in 0..3 {
+        node.tick(9);
+        assert_eq!(node.sent(), []);
+        node.tick(1);
+        assert_eq!(node.sent(), [(2, request.clone()), (3, request.clone())]);
+    }
+}
+
+/// Checks that a learner, or a node that is no member, never campaigns but votes on request.
+pub fn a_learner_votes_but_does_not_campaign<M: ProtocolMessages>() {
+    let mut with_learner = voters(&[2, 3]);
+    with_learner.learners.insert(NodeId(1));
+    for (id, members) in [(1, with_learner), (9, voters(&[1, 2, 3]))] {
+        let mut node = NodeOf::<M>::on(config(id), members, Disk::default());
+        node.tick(10_000);
+        node.step(Input::Campaign);
+        assert_eq!((node.role(), node.ballot().round), (Role::Learner, 0));
+        node.sent();
+        node.receive(2, M::vote_request(ballot(1, 2), &Disk::default(), false, None));
+        node.sync();
+        let vote = M::vote(ballot(1, 2), &Disk::default());
+        assert_eq!(node.sent(), [(2, vote)], "node {id} may have been promoted without knowing it");
+    }
 }
 
 /// Checks that a candidate ignores a vote for the ballot of its previous campaign.
