@@ -102,7 +102,7 @@ help:
 	@echo "make schemathesis [ENGINE=raft|paxos|quepaxa]   generated requests against the OpenAPI document"
 	@echo "make soak-long [MINUTES=30] [THROTTLE=1]   five nodes per engine with random faults; memory must stay flat"
 	@echo "make overload  latency beside 5,000 idle connections, slow clients, garbage and hostile users"
-	@echo "make switch    puts per second and latency while a cluster switches its engine, and back"
+	@echo "make switch    pause, throughput and latency of a cluster with and without a switch of its engine"
 	@echo "make bench [QUICK=1] [FILTER=regex] [BASELINE=raft]   criterion benches of every engine, with a table of ratios"
 	@echo "make compare [PLAN=FILE|all] [HOSTS=FILE] [AGAINST=URL-or-FILE] [FLAGS=--fresh] [PROFILE=dist]   the engines side by side, with a report"
 	@echo "make compare-etcd [HOSTS=FILE]   fetch etcd 3.5, and compare the engines with it"
@@ -226,9 +226,11 @@ compare: deps
 compare-etcd: PLAN = $(wildcard benches/experiments/*-etcd-*.toml)
 compare-etcd: compare
 
+# It measures the program of `make cluster`, and does not wait for a quiet machine, because that cluster may still be running.
 switch: deps
-	$(BUILD) --bin kv-service --bin measure
-	target/release/measure switch --engine $(ENGINE)
+	$(BUILD) --bin kv-service --bin compare
+	target/release/compare --plan benches/experiments/26-switch.toml --program target/release/kv-service --out target/switch \
+		--fresh --busy-max 1 $(FLAGS)
 
 schemathesis: deps
 	$(BUILD) --bin kv-service

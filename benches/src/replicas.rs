@@ -13,7 +13,7 @@ use consensus_api::{
     EngineConfig, EngineName, InitialCluster, Limits, Member, Membership, NodeId, ReadMode, ReplicatedLog, Role,
     StateMachine, Store, StoreId, StoreOwner, Timing, Transport, WriteQuorum,
 };
-use kv_machine::{KvMachine, KvReader, read_applied, schema};
+use kv_machine::{KvMachine, read_applied, schema};
 use local_cluster::free_port;
 use replica::{Parts, Replica, ReplicaConfig, SnapshotSettings};
 use storage_rocks::{MEMORY_BYTES_DEFAULT, RocksStore, StoreOptions};
@@ -52,7 +52,6 @@ pub struct BenchNode {
     pub transport: Arc<QuicTransport>,
     /// The node's store, which must outlive the replica.
     pub store: RocksStore,
-    pub kv: KvReader,
 }
 
 impl Replicas {
@@ -102,7 +101,6 @@ impl Replicas {
         if machine.applied()?.membership.is_none() {
             machine.bootstrap(Arc::new(self.members.clone()))?;
         }
-        let kv = machine.reader();
         let engine = EngineConfig {
             node,
             store: Some(store.ident().store),
@@ -122,23 +120,17 @@ impl Replicas {
         };
         let parts = Parts::new(store.log(), transport.clone(), machine, store.snapshots());
         let replica = Arc::new(kv_service::engines::factory(self.settings.engine)?.start(config, parts)?);
-        Ok(self.nodes.entry(node).or_insert(BenchNode { replica, transport, store, kv }))
+        Ok(self.nodes.entry(node).or_insert(BenchNode { replica, transport, store }))
     }
 
     /// Shuts a replica down and waits until its directory is unlocked.
     pub async fn stop(&mut self, node: NodeId) -> Result<(), BoxError> {
-        let Some(BenchNode { replica, transport, store, kv }) = self.nodes.remove(&node) else { return Ok(()) };
+        let Some(BenchNode { replica, transport, store }) = self.nodes.remove(&node) else { return Ok(()) };
         replica.shutdown().await;
         replica.stopped().await?;
-        drop((replica, transport, store, kv));
+        drop((replica, transport, store));
         let is_free = || open(&self.settings, &self.directory, node).is_ok().then_some(());
         wait(&format!("the directory of {node} stays in use"), is_free).await
-    }
-
-    /// Returns the messages and bytes sent between the running replicas.
-    pub fn sent(&self) -> (u64, u64) {
-        let lanes = self.nodes.values().flat_map(|node| node.transport.counts().lanes);
-        lanes.fold((0, 0), |(messages, bytes), lane| (messages + lane.sent_messages, bytes + lane.sent_bytes))
     }
 
     pub fn nodes(&self) -> &BTreeMap<NodeId, BenchNode> {

@@ -10,6 +10,7 @@ use measurements::BoxError;
 use super::apiserver::Apiserver;
 use super::cluster::{Cluster, Setup};
 use super::{Violation, kubernetes, load, open_tail, ranges};
+use crate::figure::Figure;
 use crate::hosts::{Host, Hosts};
 use crate::plan::{Case, Plan, Subject};
 use crate::programs::Programs;
@@ -21,6 +22,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 const OVERTIME_MAX: Duration = Duration::from_secs(180);
 /// The time allowed for writing each key before the load.
 const PRELOAD_PER_KEY_MS: u64 = 10;
+/// The maximum number of figures that are printed for a point. The report has all figures.
+const PRINTED_FIGURES_MAX: usize = 3;
 
 pub(crate) struct Round<'a> {
     /// The name of the plan.
@@ -113,11 +116,20 @@ impl Round<'_> {
         let figure = self.plan.primary_figure();
         match point.figures.get(&figure) {
             _ if point.is_cut_off(figure) => eprintln!("  {}, {}: did not recover", case.name, subject.name),
-            Some(value) => eprintln!("  {}, {}: {} {}", case.name, subject.name, figure.label(), figure.show(*value)),
+            Some(_) => eprintln!("  {}, {}: {}", case.name, subject.name, self.main_figures(&point)),
             None if case != self.plan.primary_case() => {}
             None => return Err(format!("this case has no figure {}; choose another primary", figure.name()).into()),
         }
         Ok(point)
+    }
+
+    /// Formats the primary figure of a point, and then the plan's first other figures.
+    fn main_figures(&self, point: &Point) -> String {
+        let primary = self.plan.primary_figure();
+        let others =
+            self.plan.figures.iter().copied().filter(|figure| *figure != primary && !point.is_cut_off(*figure));
+        let show = |figure: Figure| Some(format!("{} {}", figure.label(), figure.show(*point.figures.get(&figure)?)));
+        [primary].into_iter().chain(others).filter_map(show).take(PRINTED_FIGURES_MAX).collect::<Vec<_>>().join(", ")
     }
 
     /// Reports a failure, and saves the logs of the cluster.

@@ -32,6 +32,20 @@ fn each_kind_of_case_has_its_figures_and_a_second_run_resumes() {
 }
 
 #[test]
+fn the_plan_of_make_switch_switches_from_every_engine_and_prints_its_figures() {
+    // A light load and a longer window leave a busy machine enough time for the switch.
+    let plan = include_str!("../../../experiments/26-switch.toml");
+    let plan = plan.replace("clients = 64", "clients = 2").replace("window_ms = 1500", "window_ms = 6000");
+    let workspace = Workspace::new(&format!("concurrent = true\n{plan}"));
+    let said = said(workspace.compare().args(["--case", "switch"]).output().unwrap(), true);
+    assert!(said.contains("3 points, 0 failed") && said.contains(", throughput "), "{said}");
+    for point in workspace.experiment()["rounds"][0].as_array().unwrap() {
+        // A switch that does not complete counts with the 5.5 s that remain of the window.
+        assert!(point["figures"]["change_us"].as_f64().unwrap() < 5_500_000.0, "{point}");
+    }
+}
+
+#[test]
 fn links_are_delayed_during_the_window_and_a_case_can_leave_out_a_subject() {
     let workspace = Workspace::new(
         "subjects = ['raft', 'quepaxa']\n\
