@@ -4,7 +4,7 @@
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
-use measurements::stats::Spread;
+use compare::stats::Spread;
 
 use crate::estimate::{Estimate, INTERVAL_ROUNDS_MIN};
 use crate::figure::{Direction, Figure};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use measurements::units::Unit;
+use compare::units::Unit;
 use serde::{Deserialize, Serialize};
 
 pub(crate) type Figures = BTreeMap<Figure, f64>;

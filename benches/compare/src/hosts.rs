@@ -19,8 +19,8 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use compare::BoxError;
 use futures_util::future::{join_all, select_all, try_join_all};
-use measurements::BoxError;
 use tokio::signal::unix::{SignalKind, signal};
 
 pub(crate) use self::host::Host;

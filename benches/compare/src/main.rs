@@ -26,7 +26,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Parser;
-use measurements::BoxError;
+use compare::BoxError;
 use tokio::runtime::Builder;
 
 use crate::run::Arguments;

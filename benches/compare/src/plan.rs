@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use compare::BoxError;
 use kv_client::protocol::OptionValueReply;
-use measurements::BoxError;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::case::{Backlog, Case, Event, OpenTail, Protocol};

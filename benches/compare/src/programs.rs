@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use measurements::BoxError;
+use compare::BoxError;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 

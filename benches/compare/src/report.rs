@@ -20,7 +20,7 @@ use std::cmp::Reverse;
 use std::fs;
 use std::path::Path;
 
-use measurements::BoxError;
+use compare::BoxError;
 
 use self::document::{Document, Text};
 use self::section::Section;

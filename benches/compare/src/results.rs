@@ -12,7 +12,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::SystemTime;
 
-use measurements::BoxError;
+use compare::BoxError;
 use serde::{Deserialize, Serialize};
 
 use crate::figure::{Figure, Figures};

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use measurements::BoxError;
+use compare::BoxError;
 
 use crate::hosts::{Hosts, HostsFile, stop_requested};
 use crate::measure::Round;

@@ -81,20 +81,10 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
         &["consensus-api", "etcd-proto", "kv-api", "kv-client", "linearizability", "kv-relay"],
         &["rocksdb", "kv-service", "kv-machine", "etcd-api", "power-loss"],
     ),
-    ("measurements", &[], &["tokio", "rocksdb", "quinn"]),
     // It knows the service only as a program, so that it can measure any build. Its copies run on other hosts.
     (
         "compare",
-        &[
-            "consensus-api",
-            "etcd-proto",
-            "kv-client",
-            "linearizability",
-            "local-cluster",
-            "measurements",
-            "power-loss",
-            "kv-relay",
-        ],
+        &["consensus-api", "etcd-proto", "kv-client", "linearizability", "local-cluster", "power-loss", "kv-relay"],
         &["rocksdb", "kv-service", "kv-cli", "kv-machine"],
     ),
     ("mutants", &[], &["tokio", "rocksdb", "quinn"]),

@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use compare::BoxError;
 use hyper::Method;
 use kv_client::{HttpClient, WriteOptions};
-use measurements::BoxError;
 use rand::RngExt;
 use serde_json::Value;
 

@@ -6,8 +6,8 @@ use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use compare::{BoxError, machine};
 use linearizability::{CheckResult, Limits, Model, check_with_retry, read_history};
-use measurements::{BoxError, machine};
 
 use super::protocol::{HistoryCheck, Machine};
 

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use measurements::machine::{MachineTime, ProcessUse};
+use compare::machine::{MachineTime, ProcessUse};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

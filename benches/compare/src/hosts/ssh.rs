@@ -8,8 +8,8 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use compare::BoxError;
 use futures_util::future::{join_all, try_join_all};
-use measurements::BoxError;
 use serde::Deserialize;
 use tokio::process::Command;
 

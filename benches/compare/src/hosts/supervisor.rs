@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
 
+use compare::BoxError;
+use compare::machine::{MachineTime, ProcessUse};
 use local_cluster::{free_port, program_at};
-use measurements::BoxError;
-use measurements::machine::{MachineTime, ProcessUse};
 use parking_lot::Mutex;
 use rustix::process::{self as unix, Pid};
 use serde_json::{Value, json};

@@ -11,8 +11,8 @@
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
+use compare::BoxError;
 use futures_util::future::try_join_all;
-use measurements::BoxError;
 use rand::RngExt;
 use tokio::time::{sleep, timeout};
 

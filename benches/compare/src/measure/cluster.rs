@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 
+use compare::BoxError;
 use futures_util::future::try_join_all;
 use kv_relay::{Change, LinkName, Relay, RelayConfig, RouteConfig};
 use local_cluster::loopback;
-use measurements::BoxError;
 use power_loss::Disk;
 use tempfile::TempDir;
 

@@ -1,7 +1,7 @@
 //! The command lines of the nodes. Each node runs in a directory of its own, which holds its data.
 
+use compare::BoxError;
 use kv_relay::LinkName;
-use measurements::BoxError;
 use power_loss::library_beside;
 
 use super::cluster::{Cluster, NodeProcess, Setup};

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use compare::BoxError;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kv_client::protocol::{MemberRequest, MembersReply, StatusReply, SwitchRequest};
 use kv_relay::Change;
-use measurements::BoxError;
 use serde::de::IgnoredAny;
 use serde_json::json;
 use tokio::time::{interval, sleep, sleep_until};

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use compare::BoxError;
 use futures_util::future::try_join_all;
-use measurements::BoxError;
 use serde::Deserialize;
 
 use super::Violation;

@@ -7,9 +7,9 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
+use compare::BoxError;
 use futures_util::future::try_join_all;
 use hyper::Method;
-use measurements::BoxError;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 

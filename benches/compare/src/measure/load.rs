@@ -10,8 +10,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use measurements::BoxError;
-use measurements::machine::ProcessUse;
+use compare::BoxError;
+use compare::machine::ProcessUse;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::cluster::Cluster;

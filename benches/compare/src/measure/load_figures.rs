@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use measurements::BoxError;
+use compare::BoxError;
 
 use super::generator::{Pause, Report};
 use crate::figure::{Figure, Figures};

@@ -10,9 +10,9 @@
 
 use std::time::{Duration, Instant};
 
+use compare::BoxError;
 use kv_client::{HttpClient, HttpError, WriteOptions};
 use kv_relay::{LinkName, LinkPattern};
-use measurements::BoxError;
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;

@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
+use compare::BoxError;
 use futures_util::future::try_join_all;
 use kv_client::protocol::{RoleReply, StatusReply};
-use measurements::BoxError;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 use tokio::time::{sleep, timeout};

@@ -4,11 +4,11 @@
 
 use std::time::Duration;
 
+use compare::BoxError;
 use etcd_proto::kv_client::KvClient;
 use etcd_proto::{PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest, request_op};
 use futures_util::future::try_join_all;
 use local_cluster::etcd::{Channel, channel, range_request};
-use measurements::BoxError;
 use rand::RngExt;
 use tokio::time::timeout;
 

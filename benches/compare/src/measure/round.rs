@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use compare::BoxError;
 use futures_util::future::join_all;
-use measurements::BoxError;
 
 use super::apiserver::Apiserver;
 use super::cluster::{Cluster, Setup};

@@ -7,7 +7,7 @@
 //!   sweep = { clients = [1, 8] }  ──▶   each case twice: "clients = 1" and "clients = 8"
 //! ```
 
-use measurements::BoxError;
+use compare::BoxError;
 use toml::{Table, Value};
 
 use super::case::Swept;

@@ -1,6 +1,6 @@
 //! The scale and the ticks of an axis.
 
-use measurements::units::Unit;
+use compare::units::Unit;
 
 /// Values that differ by more than this factor get a logarithmic axis, where the plot allows it.
 const LINEAR_RANGE_MAX: f64 = 30.0;

@@ -8,7 +8,7 @@
 //! | an event and many rounds | the distribution of the time without service |
 //! | anything else | each figure as a dot with its interval |
 
-use measurements::units::Unit;
+use compare::units::Unit;
 
 use super::axis::Axis;
 use super::document::Plot;

@@ -1,6 +1,6 @@
 //! The section of one plan: three sentences and the main plots, and everything else folded.
 
-use measurements::units::{Unit, percent, ratio, whole};
+use compare::units::{Unit, percent, ratio, whole};
 
 use super::document::{Document, Text};
 use super::plots::Plots;

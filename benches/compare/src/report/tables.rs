@@ -1,6 +1,6 @@
 //! The tables of a plan: one for each figure, and one for each prediction.
 
-use measurements::units::{percent, ratio, whole};
+use compare::units::{percent, ratio, whole};
 
 use super::document::{Document, Text};
 use super::words;

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
-use measurements::units::Unit;
+use compare::units::Unit;
 
 use crate::analysis::{Cause, Finding, Summary};
 use crate::estimate::Estimate;

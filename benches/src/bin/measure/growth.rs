@@ -10,8 +10,8 @@ use benches::BoxError;
 use benches::puts::Puts;
 use benches::replicas::{Replicas, Settings};
 use clap::Args;
-use measurements::stats::Spread;
-use measurements::units::{Unit, ratio, whole};
+use compare::stats::Spread;
+use compare::units::{Unit, ratio, whole};
 use replica::SnapshotSettings;
 
 use crate::snapshots::Restart;

@@ -63,7 +63,7 @@ impl Disk {
             let rate = puts.write(&log, self.puts / STEPS).await?.rate();
             let sizes = (1..=self.nodes).map(|node| disk_usage(&cluster.path(NodeId(node))));
             let disk = mib(sizes.collect::<Result<Vec<_>, _>>()?.into_iter().max().unwrap_or_default());
-            let memory = mib(measurements::machine::ProcessUse::read(std::process::id())?.memory_bytes);
+            let memory = mib(compare::machine::ProcessUse::read(std::process::id())?.memory_bytes);
             let (count, snapshot) = (self.puts / STEPS * step, log.status().snapshot_index.0);
             println!("{count:>12} {rate:>12.0} {disk:>10.1} {memory:>10.1} {snapshot:>10}");
         }
