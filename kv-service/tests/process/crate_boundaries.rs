@@ -131,7 +131,7 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
 /// The tests of every crate may depend on these crates.
 const FOR_ALL_TESTS: [&str; 2] = ["engine-core", "testkit"];
 /// May depend on every crate.
-const UNRESTRICTED: [&str; 5] = ["benches", "criterion-benches", "fuzz-targets", "kv-engines", "soak"];
+const UNRESTRICTED: [&str; 4] = ["benches", "fuzz-targets", "kv-engines", "soak"];
 
 /// Returns the name of a package without the prefix that the library's packages have.
 fn short(package: &str) -> &str {
