@@ -77,7 +77,7 @@ PURE = $(addprefix quorate-,consensus-api engine-core engine-raft engine-multipa
 # The packages of the library.
 LIBRARY = quorate $(filter quorate-%,$(PURE)) quorate-storage-rocks quorate-transport-quic
 
-.PHONY: help demo diagram cluster test test-long check build lint advisories mutants bench compare compare-etcd sim soak soak-long overload schemathesis switch deps
+.PHONY: help demo diagram cluster test test-long check build lint advisories mutants bench compare compare-etcd site sim soak soak-long overload schemathesis switch deps
 
 help:
 	@echo "make demo [ENGINE=raft|paxos|quepaxa] [NODES=3]   a local cluster with its data in memory; a short build without RocksDB"
@@ -106,6 +106,7 @@ help:
 	@echo "make bench [QUICK=1] [FILTER=regex] [BASELINE=raft]   criterion benches of every engine, with a table of ratios"
 	@echo "make compare [PLAN=FILE|all] [HOSTS=FILE] [AGAINST=URL-or-FILE] [FLAGS=--fresh] [PROFILE=dist]   the engines side by side, with a report"
 	@echo "make compare-etcd [HOSTS=FILE]   fetch etcd 3.5, and compare the engines with it"
+	@echo "make site      the full report of the published comparison in target/site, with every plot; measures nothing"
 
 deps:
 	@scripts/install-deps
@@ -225,6 +226,13 @@ compare: deps
 
 compare-etcd: PLAN = $(wildcard benches/experiments/*-etcd-*.toml)
 compare-etcd: compare
+
+# Of these files, docs/comparison keeps only results.json, summary.md and the plots that a page shows.
+site:
+	$(BUILD) --bin compare
+	mkdir -p target/site
+	cp docs/comparison/results.json target/site/
+	target/release/compare --report --recorded-plans --out target/site
 
 # It measures the program of `make cluster`, and does not wait for a quiet machine, because that cluster may still be running.
 switch: deps

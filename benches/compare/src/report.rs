@@ -1,5 +1,5 @@
-//! Writes `index.html`, a page without scripts; `summary.md`, which has the findings only; and each plot as a file in
-//! `plots`.
+//! Writes `index.html`, a page without scripts; `summary.md`, which has the findings without plots; and each plot as a
+//! file in `plots`.
 //!
 //! ```text
 //!   section ─┬─ sentences ── words        what a plan found, in three sentences
@@ -58,10 +58,12 @@ pub(crate) fn write(results: &Results, other: Option<&Results>, named: &[String]
         Section::new(name, experiment, other).write(&mut document);
     }
     document.heading("data", "The data");
-    let links = ["points.csv", "results.json"].map(|file| Text::link(file, file));
-    let others =
-        Text::new(". The folder histograms has the latencies of every point, and the folder plots has every plot.");
-    document.paragraph(Text::new("The figures of every round: ").then(Text::list(links.into_iter())).then(others));
+    document.paragraph(Text::link("results.json", "results.json").then(Text::new(" has the figures of every round.")));
+    document.details("Other files", false, |document| {
+        let text = " has the same figures as a table, and the folder plots has every plot. A run also writes the \
+                    latencies of every point to the folder histograms.";
+        document.paragraph(Text::link("points.csv", "points.csv").then(Text::new(text)));
+    });
     document.details("How to read this", true, |document| {
         HOW_TO_READ.iter().for_each(|text| document.paragraph(Text::new(text)));
     });

@@ -36,6 +36,9 @@ pub(crate) struct Arguments {
     /// Measure nothing; write the report again, with the current texts of the plans
     #[arg(long, conflicts_with = "fresh")]
     report: bool,
+    /// With --report: read no plan files, and use the plans that the results record
+    #[arg(long, requires = "report", conflicts_with_all = ["plans", "cases", "engines"])]
+    recorded_plans: bool,
     /// Another results.json, to show side by side; a URL needs curl
     #[arg(long, value_name = "URL-or-FILE")]
     against: Option<String>,
@@ -65,7 +68,7 @@ pub(crate) struct Arguments {
 pub(crate) async fn run(arguments: &Arguments) -> Result<(), BoxError> {
     let other = arguments.against.as_deref().map(Results::fetch).transpose()?;
     let hosts_file = arguments.hosts.as_deref().map(HostsFile::read).transpose()?;
-    let plans = read_plans(arguments)?;
+    let plans = if arguments.recorded_plans { BTreeMap::new() } else { read_plans(arguments)? };
     let names: Vec<String> = plans.keys().cloned().collect();
     let mut results = Results::open(&arguments.out)?;
     for (name, plan) in plans {

@@ -38,7 +38,6 @@ pub(super) fn escape(text: &str) -> String {
 pub(super) struct Plot {
     /// The name of its file in `plots`.
     pub file: String,
-    pub title: String,
     pub svg: String,
 }
 
@@ -69,14 +68,12 @@ impl Document {
         self.paragraph(Text(format!("Repeat it: <code>{}</code>", escape(command))));
     }
 
-    /// Shows plots side by side. The page embeds them, and Markdown refers to their files.
+    /// Shows plots side by side. Only the page has them, so that the Markdown can be published without their files.
     pub(super) fn plots(&mut self, plots: Vec<Plot>) {
         self.html += "<div class=\"plots\">\n";
-        self.markdown += "\n";
         for plot in plots {
             let file = escape(&plot.file);
             self.html += &format!("<a href=\"plots/{file}\">{}</a>\n", plot.svg);
-            self.markdown += &format!("<img src=\"plots/{file}\" alt=\"{}\">\n", escape(&plot.title));
             self.plots.push(plot);
         }
         self.html += "</div>\n";

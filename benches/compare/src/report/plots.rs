@@ -90,7 +90,7 @@ impl Plots<'_> {
     fn plot(&self, kind: &str, number: usize, title: String, draw: impl FnOnce(&str) -> String) -> Plot {
         let name = self.name.replace(|character: char| !character.is_alphanumeric(), "-");
         let number = if number == 0 { String::new() } else { format!("-{}", number + 1) };
-        Plot { file: format!("{name}-{kind}{number}.svg"), svg: draw(&title), title }
+        Plot { file: format!("{name}-{kind}{number}.svg"), svg: draw(&title) }
     }
 
     fn curve(&self, latency: Figure, cases: &[Case], number: usize) -> Plot {

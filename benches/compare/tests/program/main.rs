@@ -5,6 +5,7 @@
 
 mod hosts;
 mod local;
+mod site;
 
 use std::fs;
 use std::path::{Path, PathBuf};
