@@ -19,6 +19,17 @@ use serde::{Deserialize, Deserializer};
 use crate::error::ServiceError;
 use crate::telemetry::LogFormat;
 
+// The headings of the help. They appear in the order of the fields, and a flag without a heading is listed under "Node".
+const CLUSTER: &str = "Cluster";
+const ADDRESSES: &str = "Addresses";
+const SECURITY: &str = "Security";
+const READS: &str = "Reads";
+const TIMEOUTS: &str = "Timeouts";
+const LIMITS: &str = "Limits";
+const SNAPSHOTS: &str = "Snapshots and scrubbing";
+const LOGGING: &str = "Logging";
+const EXPERIMENTS: &str = "Experiments";
+
 // This struct has no doc comment, because clap would use it as the program's description.
 #[derive(Args, Clone, Debug, Default, Deserialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields, default)]
@@ -33,40 +44,19 @@ pub(crate) struct Settings {
     /// The id of this node, unique in its cluster [default: 1]
     #[arg(long, env = "QUORATE_ID", value_name = "ID")]
     pub(crate) id: Option<u64>,
-    /// The address for peers (QUIC) [default: 127.0.0.1, port 7000 + id]
-    #[arg(long, env = "QUORATE_LISTEN", value_name = "HOST:PORT")]
-    pub(crate) listen: Option<String>,
-    /// The address for clients (HTTP) [default: 127.0.0.1, port 8000 + id]
-    #[arg(long, env = "QUORATE_HTTP", value_name = "HOST:PORT")]
-    pub(crate) http: Option<String>,
-    /// The address at which peers and Rust clients reach --listen; needed with 0.0.0.0, [::], NAT or a published port
-    /// [default: --listen]
-    #[arg(long, env = "QUORATE_ADVERTISE", value_name = "HOST:PORT")]
-    pub(crate) advertise: Option<String>,
-    /// The address at which clients and other nodes reach --http [default: the host of --advertise, the port of --http]
-    #[arg(long, env = "QUORATE_ADVERTISE_HTTP", value_name = "HOST:PORT")]
-    pub(crate) advertise_http: Option<String>,
-    /// The address for clients of etcd's v3 API (gRPC and JSON), for example 127.0.0.1:2379 [default: none]
-    #[arg(long, env = "QUORATE_ETCD", value_name = "HOST:PORT")]
-    pub(crate) etcd: Option<String>,
-    /// The address at which clients reach --etcd [default: the host of --advertise, the port of --etcd]
-    #[arg(long, env = "QUORATE_ADVERTISE_ETCD", value_name = "HOST:PORT")]
-    pub(crate) advertise_etcd: Option<String>,
-    /// A name under which clients reach the HTTP address; repeat the flag for each. Numbers, names without a dot and this
-    /// machine's name need none
-    #[arg(long = "http-name", env = "QUORATE_HTTP_NAMES", value_name = "NAME", value_delimiter = ',')]
-    pub(crate) http_names: Option<Vec<String>>,
     /// Keep data on disk, or in memory until this node stops [default: disk]
     #[arg(long, env = "QUORATE_STORE", value_name = "disk|memory")]
     pub(crate) store: Option<String>,
     /// The data directory [default: ./quorate-data]
     #[arg(long, env = "QUORATE_DATA_DIR", value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
+
     /// Another founder of the cluster; repeat the flag for each. Without any, the cluster has one node
     #[arg(long = "peer", env = "QUORATE_PEERS", value_name = "ID=HOST:PORT", value_delimiter = ',')]
+    #[arg(help_heading = CLUSTER)]
     pub(crate) peers: Option<Vec<String>>,
     /// Join a running cluster: the HTTP addresses of one or more members. Requires an empty data directory
-    #[arg(long, env = "QUORATE_JOIN", value_name = "HOST:PORT", value_delimiter = ',')]
+    #[arg(long, env = "QUORATE_JOIN", value_name = "HOST:PORT", value_delimiter = ',', help_heading = CLUSTER)]
     pub(crate) join: Option<Vec<String>>,
     /// With --join: stay a learner, which receives the log and does not vote
     #[arg(
@@ -76,11 +66,42 @@ pub(crate) struct Settings {
         num_args = 0..=1,
         require_equals = true,
         default_missing_value = "true",
-        value_parser = BoolishValueParser::new()
+        value_parser = BoolishValueParser::new(),
+        help_heading = CLUSTER
     )]
     pub(crate) learner: Option<bool>,
+    /// How many voters must hold a write. With fewer than a majority, elections need more. The same at all founders; a
+    /// cluster keeps it for ever [default: a majority]
+    #[arg(long, env = "QUORATE_WRITE_QUORUM", value_name = "VOTERS", help_heading = CLUSTER)]
+    pub(crate) write_quorum: Option<u64>,
+
+    /// The address for peers (QUIC) [default: 127.0.0.1, port 7000 + id]
+    #[arg(long, env = "QUORATE_LISTEN", value_name = "HOST:PORT", help_heading = ADDRESSES)]
+    pub(crate) listen: Option<String>,
+    /// The address for clients (HTTP) [default: 127.0.0.1, port 8000 + id]
+    #[arg(long, env = "QUORATE_HTTP", value_name = "HOST:PORT", help_heading = ADDRESSES)]
+    pub(crate) http: Option<String>,
+    /// The address at which peers and Rust clients reach --listen; needed with 0.0.0.0, [::], NAT or a published port
+    /// [default: --listen]
+    #[arg(long, env = "QUORATE_ADVERTISE", value_name = "HOST:PORT", help_heading = ADDRESSES)]
+    pub(crate) advertise: Option<String>,
+    /// The address at which clients and other nodes reach --http [default: the host of --advertise, the port of --http]
+    #[arg(long, env = "QUORATE_ADVERTISE_HTTP", value_name = "HOST:PORT", help_heading = ADDRESSES)]
+    pub(crate) advertise_http: Option<String>,
+    /// The address for clients of etcd's v3 API (gRPC and JSON), for example 127.0.0.1:2379 [default: none]
+    #[arg(long, env = "QUORATE_ETCD", value_name = "HOST:PORT", help_heading = ADDRESSES)]
+    pub(crate) etcd: Option<String>,
+    /// The address at which clients reach --etcd [default: the host of --advertise, the port of --etcd]
+    #[arg(long, env = "QUORATE_ADVERTISE_ETCD", value_name = "HOST:PORT", help_heading = ADDRESSES)]
+    pub(crate) advertise_etcd: Option<String>,
+    /// A name under which clients reach the HTTP address; repeat the flag for each. Numbers, names without a dot and this
+    /// machine's name need none
+    #[arg(long = "http-name", env = "QUORATE_HTTP_NAMES", value_name = "NAME", value_delimiter = ',')]
+    #[arg(help_heading = ADDRESSES)]
+    pub(crate) http_names: Option<Vec<String>>,
+
     /// Directory with ca.pem, node.pem and node.key, reloaded when they change [default: development certificates, on loopback only]
-    #[arg(long, env = "QUORATE_TLS_DIR", value_name = "DIR")]
+    #[arg(long, env = "QUORATE_TLS_DIR", value_name = "DIR", help_heading = SECURITY)]
     pub(crate) tls_dir: Option<PathBuf>,
     /// Serve plain HTTP to other machines; without --tls-dir, also trust every host as a peer
     #[arg(
@@ -90,21 +111,89 @@ pub(crate) struct Settings {
         num_args = 0..=1,
         require_equals = true,
         default_missing_value = "true",
-        value_parser = BoolishValueParser::new()
+        value_parser = BoolishValueParser::new(),
+        help_heading = SECURITY
     )]
     pub(crate) insecure: Option<bool>,
+
     /// How linearizable reads work: index (a round to a quorum), lease (no round; needs bounded clock drift, so it is
     /// unsafe if a virtual machine is paused), log (one
     /// entry per read), quorum (a round without the leader) [default: index]
-    #[arg(long, env = "QUORATE_READS", value_name = "HOW")]
+    #[arg(long, env = "QUORATE_READS", value_name = "HOW", help_heading = READS)]
     pub(crate) reads: Option<String>,
     /// With --reads lease: the largest clock drift, in parts per million [default: 10000]
-    #[arg(long, env = "QUORATE_CLOCK_DRIFT_PPM", value_name = "PPM")]
+    #[arg(long, env = "QUORATE_CLOCK_DRIFT_PPM", value_name = "PPM", help_heading = READS)]
     pub(crate) clock_drift_ppm: Option<u64>,
-    /// How many voters must hold a write. With fewer than a majority, elections need more. The same at all founders; a
-    /// cluster keeps it for ever [default: a majority]
-    #[arg(long, env = "QUORATE_WRITE_QUORUM", value_name = "VOTERS")]
-    pub(crate) write_quorum: Option<u64>,
+
+    /// Time without a message from the leader before an election, in milliseconds or with a unit [default: 500]
+    #[arg(long, env = "QUORATE_ELECTION_TIMEOUT_MS", value_name = "TIME", value_parser = whole_millis)]
+    #[arg(help_heading = TIMEOUTS)]
+    #[serde(deserialize_with = "millis_in_file")]
+    pub(crate) election_timeout_ms: Option<u64>,
+    /// The leader's heartbeat interval, in milliseconds or with a unit [default: 50]
+    #[arg(long, env = "QUORATE_HEARTBEAT_INTERVAL_MS", value_name = "TIME", value_parser = whole_millis)]
+    #[arg(help_heading = TIMEOUTS)]
+    #[serde(deserialize_with = "millis_in_file")]
+    pub(crate) heartbeat_interval_ms: Option<u64>,
+    /// The timeout of a client's request, in milliseconds or with a unit [default: 5000]
+    #[arg(long, env = "QUORATE_REQUEST_TIMEOUT_MS", value_name = "TIME", value_parser = whole_millis)]
+    #[arg(help_heading = TIMEOUTS)]
+    #[serde(deserialize_with = "millis_in_file")]
+    pub(crate) request_timeout_ms: Option<u64>,
+
+    /// The longest key, in bytes [default: 4096]
+    #[arg(long, env = "QUORATE_KEY_BYTES_MAX", value_name = "BYTES", help_heading = LIMITS)]
+    pub(crate) key_bytes_max: Option<u64>,
+    /// The longest value, in bytes [default: 1572864]
+    #[arg(long, env = "QUORATE_VALUE_BYTES_MAX", value_name = "BYTES", help_heading = LIMITS)]
+    pub(crate) value_bytes_max: Option<u64>,
+    /// The memory limit of the node without its index, in MiB, at least 256 [default: 1024]
+    #[arg(long, env = "QUORATE_MEMORY_MB", value_name = "MIB", help_heading = LIMITS)]
+    pub(crate) memory_mb: Option<u64>,
+    /// The memory limit of the index of all keys, in MiB: about 40 bytes for each key, plus 1.25 times its length [default: 4096]
+    #[arg(long, env = "QUORATE_INDEX_MEMORY_MB", value_name = "MIB", help_heading = LIMITS)]
+    pub(crate) index_memory_mb: Option<u64>,
+    /// Reject writes that add data once all keys and values take this many MiB; 0: no quota [default: 0]
+    #[arg(long, env = "QUORATE_QUOTA_MB", value_name = "MIB", help_heading = LIMITS)]
+    pub(crate) quota_mb: Option<u64>,
+    /// The maximum size of the history of changes, in MiB [default: 1/16 of the disk, or 1/4 of --memory-mb with
+    /// --store memory; from 64 to 2048]
+    #[arg(long, env = "QUORATE_HISTORY_MB", value_name = "MIB", help_heading = LIMITS)]
+    pub(crate) history_mb: Option<u64>,
+    /// How long changes stay in the history beyond its newest 64 MiB, in milliseconds or with a unit [default: 300000
+    /// with etcd's API or --history-mb, otherwise 0]
+    #[arg(long, env = "QUORATE_HISTORY_AGE_MS", value_name = "TIME", value_parser = whole_millis)]
+    #[arg(help_heading = LIMITS)]
+    #[serde(deserialize_with = "millis_in_file")]
+    pub(crate) history_age_ms: Option<u64>,
+    /// The most connections from one IP address, for HTTP and for Rust clients each [default: half of all]
+    #[arg(long, env = "QUORATE_CONNECTIONS_PER_ADDRESS", value_name = "NUMBER", help_heading = LIMITS)]
+    pub(crate) connections_per_address: Option<u64>,
+
+    /// Take a snapshot after this many entries; 0: no limit [default: 100000]
+    #[arg(long, env = "QUORATE_SNAPSHOT_ENTRIES", value_name = "ENTRIES", help_heading = SNAPSHOTS)]
+    pub(crate) snapshot_entries: Option<u64>,
+    /// Take a snapshot after this many bytes of entries; 0: no limit [default: 1/32 of the disk, from 32 to 256 MiB]
+    #[arg(long, env = "QUORATE_SNAPSHOT_BYTES", value_name = "BYTES", help_heading = SNAPSHOTS)]
+    pub(crate) snapshot_bytes: Option<u64>,
+    /// Entries to keep in the log before a snapshot, for peers that are slightly behind [default: 50000]
+    #[arg(long, env = "QUORATE_LOG_TAIL_ENTRIES", value_name = "ENTRIES", help_heading = SNAPSHOTS)]
+    pub(crate) log_tail_entries: Option<u64>,
+    /// The total rate of snapshot transfers, in bytes per second [default: 67108864]
+    #[arg(long, env = "QUORATE_SNAPSHOT_BYTES_PER_SECOND", value_name = "BYTES", help_heading = SNAPSHOTS)]
+    pub(crate) snapshot_bytes_per_second: Option<u64>,
+    /// The rate of the background search for damage, in bytes per second; 0: no search [default: 4194304]
+    #[arg(long, env = "QUORATE_SCRUB_BYTES_PER_SECOND", value_name = "BYTES", help_heading = SNAPSHOTS)]
+    pub(crate) scrub_bytes_per_second: Option<u64>,
+
+    /// The log level: error, warn, info, debug, trace, or directives such as info,replica=debug [default: info]
+    #[arg(long, env = "QUORATE_LOG_LEVEL", value_name = "LEVEL", help_heading = LOGGING)]
+    pub(crate) log_level: Option<String>,
+    /// The log format [default: pretty]
+    #[arg(long, env = "QUORATE_LOG_FORMAT", value_name = "FORMAT", value_enum, ignore_case = true)]
+    #[arg(help_heading = LOGGING)]
+    pub(crate) log_format: Option<LogFormat>,
+
     /// Do not wait for the disk. Faster, but a power failure loses acknowledged writes
     #[arg(
         long,
@@ -113,79 +202,21 @@ pub(crate) struct Settings {
         num_args = 0..=1,
         require_equals = true,
         default_missing_value = "true",
-        value_parser = BoolishValueParser::new()
+        value_parser = BoolishValueParser::new(),
+        help_heading = EXPERIMENTS
     )]
     pub(crate) no_sync: Option<bool>,
-    /// For experiments: delay each write to the log, in milliseconds or with a unit [default: 0]
+    /// Delay each write to the log, in milliseconds or with a unit [default: 0]
     #[arg(long, env = "QUORATE_LOG_DELAY_MS", value_name = "TIME", value_parser = whole_millis)]
+    #[arg(help_heading = EXPERIMENTS)]
     #[serde(deserialize_with = "millis_in_file")]
     pub(crate) log_delay_ms: Option<u64>,
     /// Streams for replication to each peer, 1 to 16. With more than one, a lost packet does not delay messages on the
     /// other streams, which helps Multi-Paxos [default: 1]
-    #[arg(long, env = "QUORATE_REPLICATION_STREAMS", value_name = "STREAMS")]
+    #[arg(long, env = "QUORATE_REPLICATION_STREAMS", value_name = "STREAMS", help_heading = EXPERIMENTS)]
     pub(crate) replication_streams: Option<u64>,
-    /// The log level: error, warn, info, debug, trace, or directives such as info,replica=debug [default: info]
-    #[arg(long, env = "QUORATE_LOG_LEVEL", value_name = "LEVEL")]
-    pub(crate) log_level: Option<String>,
-    /// The log format [default: pretty]
-    #[arg(long, env = "QUORATE_LOG_FORMAT", value_name = "FORMAT", value_enum, ignore_case = true)]
-    pub(crate) log_format: Option<LogFormat>,
-    /// Time without a message from the leader before an election, in milliseconds or with a unit [default: 500]
-    #[arg(long, env = "QUORATE_ELECTION_TIMEOUT_MS", value_name = "TIME", value_parser = whole_millis)]
-    #[serde(deserialize_with = "millis_in_file")]
-    pub(crate) election_timeout_ms: Option<u64>,
-    /// The leader's heartbeat interval, in milliseconds or with a unit [default: 50]
-    #[arg(long, env = "QUORATE_HEARTBEAT_INTERVAL_MS", value_name = "TIME", value_parser = whole_millis)]
-    #[serde(deserialize_with = "millis_in_file")]
-    pub(crate) heartbeat_interval_ms: Option<u64>,
-    /// The timeout of a client's request, in milliseconds or with a unit [default: 5000]
-    #[arg(long, env = "QUORATE_REQUEST_TIMEOUT_MS", value_name = "TIME", value_parser = whole_millis)]
-    #[serde(deserialize_with = "millis_in_file")]
-    pub(crate) request_timeout_ms: Option<u64>,
-    /// The longest key, in bytes [default: 4096]
-    #[arg(long, env = "QUORATE_KEY_BYTES_MAX", value_name = "BYTES")]
-    pub(crate) key_bytes_max: Option<u64>,
-    /// The longest value, in bytes [default: 1572864]
-    #[arg(long, env = "QUORATE_VALUE_BYTES_MAX", value_name = "BYTES")]
-    pub(crate) value_bytes_max: Option<u64>,
-    /// The memory limit of the node without its index, in MiB, at least 256 [default: 1024]
-    #[arg(long, env = "QUORATE_MEMORY_MB", value_name = "MIB")]
-    pub(crate) memory_mb: Option<u64>,
-    /// The memory limit of the index of all keys, in MiB: about 40 bytes for each key, plus 1.25 times its length [default: 4096]
-    #[arg(long, env = "QUORATE_INDEX_MEMORY_MB", value_name = "MIB")]
-    pub(crate) index_memory_mb: Option<u64>,
-    /// Reject writes that add data once all keys and values take this many MiB; 0: no quota [default: 0]
-    #[arg(long, env = "QUORATE_QUOTA_MB", value_name = "MIB")]
-    pub(crate) quota_mb: Option<u64>,
-    /// The maximum size of the history of changes, in MiB [default: 1/16 of the disk, or 1/4 of --memory-mb with
-    /// --store memory; from 64 to 2048]
-    #[arg(long, env = "QUORATE_HISTORY_MB", value_name = "MIB")]
-    pub(crate) history_mb: Option<u64>,
-    /// How long changes stay in the history beyond its newest 64 MiB, in milliseconds or with a unit [default: 300000
-    /// with etcd's API or --history-mb, otherwise 0]
-    #[arg(long, env = "QUORATE_HISTORY_AGE_MS", value_name = "TIME", value_parser = whole_millis)]
-    #[serde(deserialize_with = "millis_in_file")]
-    pub(crate) history_age_ms: Option<u64>,
-    /// The most connections from one IP address, for HTTP and for Rust clients each [default: half of all]
-    #[arg(long, env = "QUORATE_CONNECTIONS_PER_ADDRESS", value_name = "NUMBER")]
-    pub(crate) connections_per_address: Option<u64>,
-    /// Take a snapshot after this many entries; 0: no limit [default: 100000]
-    #[arg(long, env = "QUORATE_SNAPSHOT_ENTRIES", value_name = "ENTRIES")]
-    pub(crate) snapshot_entries: Option<u64>,
-    /// Take a snapshot after this many bytes of entries; 0: no limit [default: 1/32 of the disk, from 32 to 256 MiB]
-    #[arg(long, env = "QUORATE_SNAPSHOT_BYTES", value_name = "BYTES")]
-    pub(crate) snapshot_bytes: Option<u64>,
-    /// Entries to keep in the log before a snapshot, for peers that are slightly behind [default: 50000]
-    #[arg(long, env = "QUORATE_LOG_TAIL_ENTRIES", value_name = "ENTRIES")]
-    pub(crate) log_tail_entries: Option<u64>,
-    /// The total rate of snapshot transfers, in bytes per second [default: 67108864]
-    #[arg(long, env = "QUORATE_SNAPSHOT_BYTES_PER_SECOND", value_name = "BYTES")]
-    pub(crate) snapshot_bytes_per_second: Option<u64>,
-    /// The rate of the background search for damage, in bytes per second; 0: no search [default: 4194304]
-    #[arg(long, env = "QUORATE_SCRUB_BYTES_PER_SECOND", value_name = "BYTES")]
-    pub(crate) scrub_bytes_per_second: Option<u64>,
     /// The seed of random timeouts [default: random]
-    #[arg(long, env = "QUORATE_SEED", value_name = "NUMBER")]
+    #[arg(long, env = "QUORATE_SEED", value_name = "NUMBER", help_heading = EXPERIMENTS)]
     pub(crate) seed: Option<u64>,
 }
 

@@ -154,6 +154,16 @@ mod tests {
     }
 
     #[test]
+    fn the_flags_for_experiments_come_last_under_their_own_heading() {
+        for line in ["kv-service node --help", "kv-service cluster --help"] {
+            let help = help_of(line);
+            let (others, experiments) = help.split_once("\nExperiments:\n").unwrap();
+            assert!(others.contains("\nTimeouts:\n") && others.contains("--log-format"), "{help}");
+            assert!(experiments.contains("--no-sync") && experiments.contains("--log-delay-ms"), "{help}");
+        }
+    }
+
+    #[test]
     fn the_help_lists_the_engines_of_this_process() {
         for line in ["kv-service --help", "kv-service node --help", "kv-service engine switch --help"] {
             assert!(help_of(line).contains(&engines::known()), "{line}");
