@@ -25,7 +25,8 @@ impl StoreError {
         StoreError { original: error.into(), is_fatal: false }
     }
 
-    /// Returns whether the replica must stop although the error comes from a snapshot store.
+    /// Returns whether the error was created by [`fatal`](Self::fatal). The replica reads this flag only for the errors
+    /// of a snapshot store, and stops after any other error.
     pub fn is_fatal(&self) -> bool {
         self.is_fatal
     }

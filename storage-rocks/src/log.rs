@@ -238,6 +238,7 @@ fn delete_keys(batch: &mut Batch<'_>, first: LogIndex, last: LogIndex) {
     }
 }
 
+/// Every error is [fatal](StoreError::is_fatal), because it stops the replica.
 impl LogStore for RocksLog {
     fn is_synced(&self) -> bool {
         self.database.is_synced()
@@ -255,13 +256,13 @@ impl LogStore for RocksLog {
                 Ok(ControlFlow::Continue(()))
             })?;
             Ok::<_, StorageError>(recovery)
-        })?;
-        let mut recovered = recovery.finish();
+        });
+        let mut recovered = recovery.map_err(StoreError::fatal)?.finish();
         self.database.counter.opened_with(&recovered.ballots);
         recovered.commit = self.database.commit_index();
-        recovered.hard_state = self.reader().hard_state()?;
+        recovered.hard_state = self.reader().hard_state().map_err(StoreError::fatal)?;
         let above = recovered.commit.max(self.base().index);
-        recovered.slot_states = slot_states::read(&self.database.db, self.store, above)?;
+        recovered.slot_states = slot_states::read(&self.database.db, self.store, above).map_err(StoreError::fatal)?;
         Ok(recovered)
     }
 
@@ -272,7 +273,7 @@ impl LogStore for RocksLog {
         let ranges = writes.iter().flat_map(|write| write.entries.ranges());
         let bytes = ranges.map(|(entry, _)| entry.size_bytes() + RECORD_FLAT_BYTES).sum();
         let commit = writes.iter().rev().find_map(|write| write.commit);
-        self.database.commit(bytes, commit, Durability::AsOpened, |batch| {
+        let written = self.database.commit(bytes, commit, Durability::AsOpened, |batch| {
             let highest = self.put_entries(batch, writes)?;
             self.highest.store(highest.0, Ordering::Release);
             self.slot_states.write(batch, self.store, writes)?;
@@ -280,7 +281,8 @@ impl LogStore for RocksLog {
                 Some(hard_state) => batch.put(HARD_STATE_KEY, &(self.store, Data(hard_state))),
                 None => Ok(()),
             }
-        })?;
+        });
+        written.map_err(StoreError::fatal)?;
         self.database.counter.add_entries(writes);
         let delay = Duration::from_micros(self.delay_us.load(Ordering::Relaxed));
         if !delay.is_zero() {
@@ -290,7 +292,7 @@ impl LogStore for RocksLog {
     }
 
     fn read(&self, range: RangeInclusive<LogIndex>, bytes_max: usize) -> Result<Vec<SharedEntry>, StoreError> {
-        self.database.archive.retry_after_removal(|| {
+        let entries = self.database.archive.retry_after_removal(|| {
             let first = self.base().index.next().max(*range.start());
             let mut entries: Vec<SharedEntry> = Vec::new();
             let mut bytes = 0;
@@ -303,8 +305,9 @@ impl LogStore for RocksLog {
                 entries.push(entry);
                 Ok(ControlFlow::Continue(()))
             })?;
-            Ok(entries)
-        })
+            Ok::<_, StorageError>(entries)
+        });
+        entries.map_err(StoreError::fatal)
     }
 
     fn trim(&self, base: LogId) -> Result<(), StoreError> {
@@ -314,13 +317,14 @@ impl LogStore for RocksLog {
         }
         // Always sync: the files are deleted next, and a crash must not restore the old base without them.
         let mut number = 0;
-        self.database.commit(0, None, Durability::Synced, |batch| {
+        let written = self.database.commit(0, None, Durability::Synced, |batch| {
             self.slot_states.trim(batch, base.index);
             number = batch.number;
             batch.delete_entries(old.index.next(), base.index);
             self.highest.fetch_max(base.index.0, Ordering::AcqRel);
             batch.put(BASE_KEY, &(self.store, base))
-        })?;
+        });
+        written.map_err(StoreError::fatal)?;
         self.set_base(base);
         self.database.counter.trim(base.index);
         self.database.archive.remove_trimmed(number, base.index);
@@ -334,13 +338,14 @@ impl LogStore for RocksLog {
 
     fn reset_to(&self, base: LogId) -> Result<(), StoreError> {
         let mut number = 0;
-        self.database.commit(0, None, Durability::Synced, |batch| {
+        let written = self.database.commit(0, None, Durability::Synced, |batch| {
             self.slot_states.clear(batch);
             number = batch.number;
             batch.delete_entries(LogIndex::ZERO, self.highest());
             self.highest.store(base.index.0, Ordering::Release);
             batch.put(BASE_KEY, &(self.store, base))
-        })?;
+        });
+        written.map_err(StoreError::fatal)?;
         self.set_base(base);
         self.database.counter.opened_with(&Default::default());
         self.database.archive.remove_trimmed(number, LogIndex(u64::MAX));

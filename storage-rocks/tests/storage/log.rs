@@ -287,10 +287,8 @@ fn no_write_is_accepted_after_a_failed_one() {
     write_entries(&log, &disk, 2);
     let payload = Payload::Command { id: RequestId::default(), data: Data::from(vec![0; VALUE_BYTES_MAX + 1]) };
     let too_large = Arc::new(Entry { payload, ..(*entry(3, 1, "")).clone() });
-    assert!(matches!(
-        log.write(&[put(3, [too_large])]).map_err(StorageError::from),
-        Err(StorageError::NotEncodable { .. })
-    ));
+    let error = log.write(&[put(3, [too_large])]).unwrap_err();
+    assert!(matches!(error.downcast_ref(), Some(StorageError::NotEncodable { .. })) && error.is_fatal(), "{error}");
     assert!(matches!(
         log.write(&[put(4, [entry(4, 1, "x")])]).map_err(StorageError::from),
         Err(StorageError::EarlierWriteFailed)
