@@ -97,7 +97,8 @@ impl Builder {
         self
     }
 
-    /// Sets how many voters must store an entry; see `docs/quorums.md`. It is fixed when the cluster is bootstrapped.
+    /// Sets how many voters must store an entry; see `docs/protocols.md`. The number is fixed when the cluster is
+    /// bootstrapped.
     /// The default is a majority for a new cluster, and otherwise the cluster's value.
     pub fn write_quorum(mut self, write_quorum: WriteQuorum) -> Builder {
         self.settings.write_quorum = write_quorum;

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! An era ends at its first committed [StopSign](consensus_api::Payload::StopSign) that is not void. Three rules
-//! make that safe; `docs/switch.md` has the counter-examples.
+//! make that safe; `docs/protocols.md` has the counter-examples.
 //!
 //! 1. Nothing leaves a protocol once it has committed the StopSign: no commit index above it, no message, no read.
 //! 2. A node enters the next era by one atomic write, after which it has every entry up to the StopSign and none above.
