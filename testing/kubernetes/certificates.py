@@ -1,4 +1,4 @@
-"""The certificates of a test, made by the commands of docs/kubernetes.md."""
+"""The certificates of a test, made by the commands of docs/etcd.md."""
 
 import ssl
 
