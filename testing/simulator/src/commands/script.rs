@@ -14,7 +14,7 @@ use crate::script::{Script, ScriptFile};
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
-    /// The script, such as docs/tour/election; docs/scripts.md describes the language
+    /// The script, such as docs/tour/election; docs/tour.md describes the language
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Write a message diagram of each engine to this HTML file, instead of printing the transcript
