@@ -31,9 +31,9 @@ struct Arguments {
     /// A fixed sample, and the mutants of files that differ from the upstream branch or the parent commit
     #[arg(long, conflicts_with = "names")]
     sample: bool,
-    /// Write the results to testing/mutants/README.md; the rows of mutants that are not run stay
+    /// Also print the results as a Markdown table
     #[arg(long)]
-    write_readme: bool,
+    table: bool,
 }
 
 fn main() -> ExitCode {
@@ -59,8 +59,8 @@ fn run(arguments: &Arguments) -> Result<ExitCode> {
     let programs = Programs::build(&copy, target, &searches)?;
     let outcomes = runner::run_all(&programs, &searches);
 
-    if arguments.write_readme {
-        table::update(&here.join("README.md"), &mutants, &table::table(&outcomes))?;
+    if arguments.table {
+        println!("\n{}", table::table(&outcomes));
     }
     let missed: Vec<String> = outcomes
         .iter()

@@ -1,12 +1,9 @@
-//! The table in the README: each mutant and the test that found it.
+//! Formats the results as a table of each mutant and the test that found it.
 
 use std::fmt::Write;
-use std::fs;
-use std::path::Path;
 
 use crate::Result;
-use crate::catalogue::Mutant;
-use crate::runner::{By, Found, Search, searches};
+use crate::runner::{By, Found, Search};
 
 const HEAD: &str = "| bug | engine | what breaks | seeds | clients alone |\n| --- | --- | --- | --- | --- |\n";
 
@@ -34,7 +31,7 @@ fn is_same(one: &Search<'_>, other: &Search<'_>) -> bool {
     (&one.mutant.name, one.engine) == (&other.mutant.name, other.engine)
 }
 
-pub(crate) fn row_start(search: &Search<'_>) -> String {
+fn row_start(search: &Search<'_>) -> String {
     format!("| {} | {} |", search.mutant.bug.trim_end_matches('.'), search.engine)
 }
 
@@ -48,19 +45,4 @@ fn property(broken: &str) -> String {
         property => property,
     };
     property.to_owned()
-}
-
-/// Puts the rows of `table` into the README, in the order of the catalogue.
-pub(crate) fn update(readme: &Path, mutants: &[Mutant], table: &str) -> Result<()> {
-    let text = fs::read_to_string(readme)?;
-    let (before, old) = text.split_once(HEAD).ok_or_else(|| format!("{} has no table", readme.display()))?;
-    let after = old.split_once("\n\n").map(|(_, after)| format!("\n{after}")).unwrap_or_default();
-    let mut rows = HEAD.to_owned();
-    for search in mutants.iter().flat_map(searches).filter(|search| search.by != By::Clients) {
-        let start = row_start(&search);
-        if let Some(row) = table.lines().chain(old.lines()).find(|row| row.starts_with(&start)) {
-            writeln!(rows, "{row}")?;
-        }
-    }
-    Ok(fs::write(readme, format!("{before}{rows}{after}"))?)
 }
