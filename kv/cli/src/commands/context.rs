@@ -3,7 +3,6 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use clap::Args;
 use kv_client::protocol::{Consistency, ErrorCode};
 use kv_client::{HttpClient, HttpError, HttpSession, ReadOptions, SessionId};
 use serde::Serialize;

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use kv_client::{Client, ClientBuilder, Credentials, HttpClient, HttpError};
 
-use super::ApiClient;
 use crate::cluster::LocalCluster;
 use crate::program::certificates;
 
@@ -87,7 +86,7 @@ impl Access {
         access
     }
 
-    /// Returns the settings of the Rust client, for requests that [`ApiClient`] lacks.
+    /// Returns the settings of the Rust client, for requests that [`ApiClient`](super::ApiClient) lacks.
     pub fn quic(&self) -> ClientBuilder {
         Client::builder()
             .endpoints(self.nodes.iter().map(|node| node.quic.clone()))
@@ -96,7 +95,7 @@ impl Access {
             .request_timeout(self.timeout)
     }
 
-    /// Returns the HTTP client, for requests that [`ApiClient`] lacks.
+    /// Returns the HTTP client, for requests that [`ApiClient`](super::ApiClient) lacks.
     ///
     /// # Errors
     /// Fails like [`HttpClient::new`].

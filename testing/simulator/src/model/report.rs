@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use consensus_api::EngineError;
-use stateright::{Checker, Expectation, HasDiscoveries, Model};
+use stateright::{Checker, Expectation, HasDiscoveries};
 
 use crate::model::cluster::Cluster;
 use crate::model::searchable::Searchable;
