@@ -26,6 +26,9 @@ scenarios! {
         a_node_that_lags_by_many_pages_reads_without_the_leader,
         a_node_that_needs_a_snapshot_reads_without_the_leader,
     }
+    paxos("Raft cannot elect the only node that reaches a quorum, because that node lacks the open entry.") {
+        a_leader_whose_disk_hangs_yields_to_a_node_that_it_cannot_probe,
+    }
     raft("Only a Raft leader must find the entries that a follower lacks.") {
         a_member_that_returns_gets_entries_although_no_others_follow,
     }
@@ -112,6 +115,20 @@ fn a_leader_whose_disk_hangs_is_replaced_after_a_later_partition<P: MessageNames
     sim.run(8);
     let leader = sim.elects_leader_within(4);
     assert!(leader != ONE, "node 1 still leads");
+    sim.commits_write(leader);
+}
+
+/// The leader reaches only nodes 2 and 3, and so does node 4. No report shows the leader that node 4 reaches a quorum.
+fn a_leader_whose_disk_hangs_yields_to_a_node_that_it_cannot_probe<P: MessageNames>() {
+    let mut sim = Sim::<P>::running_under_one(5, 1);
+    hang_disk(&mut sim, ONE);
+    sim.crash(NodeId(5));
+    sim.disconnect(ONE, NodeId(4));
+    sim.disconnect(TWO, THREE);
+    sim.append(ONE, "k", "x");
+    sim.run(8);
+    let leader = sim.elects_leader_within(20);
+    assert_eq!(leader, NodeId(4));
     sim.commits_write(leader);
 }
 

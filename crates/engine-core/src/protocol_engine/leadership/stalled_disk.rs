@@ -73,9 +73,10 @@ impl<P: Protocol> ProtocolEngine<P> {
         may_block.then_some(StalledDisk::MayBlockOthers)
     }
 
-    /// Returns whether the others might commit what this leader cannot. Suppose that the disk of leader 1 hangs and
-    /// that 1 is partitioned from 3: its heartbeats keep 2 from voting for 3. If 3 is down instead, stepping down makes
-    /// reads unavailable, but the leader cannot tell the two cases apart.
+    /// Returns whether the others might commit what this leader cannot. Suppose that the disk of leader 1 of five hangs,
+    /// and that 2 and 3 reach only 1 and 4: the leader's heartbeats keep them from voting for 4. The rule for a
+    /// [blocked leader](super::blocked_leader) misses this case, because 1 gets no report from 4. If 4 is down instead,
+    /// stepping down makes reads unavailable, but the leader cannot tell the two cases apart.
     fn may_block_others(&self) -> bool {
         let (me, members) = (self.config.node, self.protocol.status().membership);
         self.apply_queue.has_uncommitted()
