@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use consensus_api::{Ballot, Limits, NodeId, ReadMode};
+use engine_multipaxos::MultiPaxos;
 use engine_raft::Raft;
 use simulator::WorldConfig;
 use simulator::faults::plan::{Fault, Target};
@@ -26,11 +27,11 @@ scenarios! {
         a_node_that_lags_by_many_pages_reads_without_the_leader,
         a_node_that_needs_a_snapshot_reads_without_the_leader,
     }
-    paxos("Raft cannot elect the only node that reaches a quorum, because that node lacks the open entry.") {
-        a_leader_whose_disk_hangs_yields_to_a_node_that_it_cannot_probe,
-    }
     raft("Only a Raft leader must find the entries that a follower lacks.") {
         a_member_that_returns_gets_entries_although_no_others_follow,
+    }
+    multi_paxos("Raft cannot elect the only node that reaches a quorum, because that node lacks the open entry.") {
+        a_leader_whose_disk_hangs_yields_to_a_node_that_it_cannot_probe,
     }
 }
 
@@ -119,8 +120,8 @@ fn a_leader_whose_disk_hangs_is_replaced_after_a_later_partition<P: MessageNames
 }
 
 /// The leader reaches only nodes 2 and 3, and so does node 4. No report shows the leader that node 4 reaches a quorum.
-fn a_leader_whose_disk_hangs_yields_to_a_node_that_it_cannot_probe<P: MessageNames>() {
-    let mut sim = Sim::<P>::running_under_one(5, 1);
+fn a_leader_whose_disk_hangs_yields_to_a_node_that_it_cannot_probe() {
+    let mut sim = Sim::<MultiPaxos>::running_under_one(5, 1);
     hang_disk(&mut sim, ONE);
     sim.crash(NodeId(5));
     sim.disconnect(ONE, NodeId(4));
