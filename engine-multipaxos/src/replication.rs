@@ -66,7 +66,7 @@ impl MultiPaxosProtocol {
         self.has_capacity_after(0)
     }
 
-    /// Returns what [`has_capacity`](Self::has_room) would return after `noops` further no-ops.
+    /// Returns what [`has_capacity`](Self::has_capacity) would return after `noops` further no-ops.
     fn has_capacity_after(&self, noops: usize) -> bool {
         let limits = &self.config.limits;
         let RoleState::Leader(leader) = &self.role else { return false };

@@ -267,7 +267,7 @@ impl QuePaxaProtocol {
         let request = driven.requests.entry(recorder).or_default();
         request.sent_after = Some(self.queries);
         let RequestState { needs_value, wants_value, is_repeated, .. } = *request;
-        // The recorder may still lose its commit index in a restart, so the request counts as unanswered.
+        // The recorder may still lose its commit index in a restart, so the request counts as outstanding.
         if self.has_decided(recorder, slot) {
             return None;
         }

@@ -12,7 +12,8 @@
 //! the value that it may adopt. So a decision never depends on a value that only a failed node has.
 //!
 //! A peer may ask for a large value that is still on its way. It then gets only the name, behind the value. If the
-//! value was lost, the request stays unanswered, and its [repetition](crate::message::SlotRequest::is_repeated) sends it.
+//! value was lost, the request stays outstanding, and its [repetition](crate::message::SlotRequest::is_repeated) sends
+//! it.
 //!
 //! **Lanes.** A message without a large value uses the control lane, so that it does not wait for the values of other
 //! slots or for the pages of a catch-up. A large value uses the replication lane. The later messages of its slot follow

@@ -71,7 +71,7 @@ fn other_file(disk: &Path) -> File {
 async fn nodes_start_on_full_disks_and_deletes_free_space(engine: &'static str) {
     let Some(mounts) = std::env::var_os(MOUNTS).map(PathBuf::from) else {
         return run_on_small_disks(&format!(
-            "full_disk::needs_mounts::{engine}::nodes_start_on_full_disks_and_deletes_make_room"
+            "full_disk::needs_mounts::{engine}::nodes_start_on_full_disks_and_deletes_free_space"
         ));
     };
     let disk = |id: u64| mounts.join(id.to_string());

@@ -58,7 +58,7 @@ async fn at_both_widths(browser: &Browser, condition: &str) {
     }
 }
 
-/// Real holes last for milliseconds, so this changes the last data of a node that no longer answers.
+/// Real holes last for milliseconds, so this changes the last data of a node that no longer responds.
 async fn holes_and_lag_are_drawn_and_markup_stays_text(browser: &Browser) {
     let script = "Object.assign(shown.log, {applied_index: 900, commit_index: 905, last_index: 920, holes: [[906, 908]]});
         shown.members.forEach((member) => member.http = 'javascript:alert(1)');

@@ -1,8 +1,8 @@
-//! The request numbers of a session, and which of them are still unanswered.
+//! The request numbers of a session, and which of them are still outstanding.
 //!
 //! ```text
 //!   numbers    1 2 3 4 5 6 7 8 9
-//!   answered   ✓ ✓ ✓ · ✓ · ✓ · next      acked_below = 4, the lowest unanswered number
+//!   answered   ✓ ✓ ✓ · ✓ · ✓ · next      acked_below = 4, the lowest outstanding number
 //! ```
 //!
 //! A number also counts as answered once its caller has given up. The cluster may then discard the reply, and it

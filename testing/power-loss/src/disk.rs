@@ -163,7 +163,7 @@ impl Disk {
         self.shadow.end_sync_delay()
     }
 
-    /// Makes every write fail with `ENOSPC`, until [`free_capacity`](Disk::make_room) or a power failure.
+    /// Makes every write fail with `ENOSPC`, until [`free_capacity`](Disk::free_capacity) or a power failure.
     ///
     /// # Errors
     /// Fails if the control file for this fault cannot be written.

@@ -11,7 +11,8 @@ use super::message::TransferMessage;
 pub struct TransferActions {
     /// The messages to send on the bulk lane, each with its recipient.
     pub messages: Vec<(NodeId, TransferMessage)>,
-    /// A completely received snapshot to install. Report the outcome to [`TransferManager::installed`].
+    /// A completely received snapshot to install. Report the outcome to
+    /// [`installed`](super::TransferManager::installed).
     pub install: Option<Arc<SnapshotManifest>>,
     /// Whether to take a new snapshot, because a peer needs a snapshot and no existing snapshot is suitable.
     pub take: bool,

@@ -164,7 +164,7 @@ impl Receiver {
         }
     }
 
-    /// Returns the answers to a message from node `from`.
+    /// Returns the responses to a message from node `from`.
     fn on_message(&mut self, now: MonoTime, from: u64, message: TransferMessage) -> Vec<TransferMessage> {
         let mut actions = TransferActions::default();
         self.receiver.on_message(now, NodeId(from), message, &mut actions);

@@ -46,7 +46,7 @@ fn textbook_node_of(id: u64, founders: Membership, disk: Disk) -> PaxosNode {
     PaxosNode::on(settings, founders, disk)
 }
 
-/// Node 1 of voters 1, 2 and 3 leads by the promises of 1 and 2. The learners 4, 5 and 6 have answered.
+/// Node 1 of voters 1, 2 and 3 leads by the promises of 1 and 2. The learners 4, 5 and 6 have responded.
 fn leader() -> (PaxosNode, Ballot) {
     lead(node_of(1, members(&[1, 2, 3], &[4, 5, 6]), Disk::default()))
 }

@@ -86,7 +86,7 @@ fn a_lost_voter_that_knows_more_does_not_block_a_change() {
     assert_eq!(node.last(), 5);
 }
 
-/// `lost` does not answer for longer than an election timeout, while the others do.
+/// `lost` does not respond for longer than an election timeout, while the others do.
 fn lose(node: &mut PaxosNode, b: Ballot, lost: u64, others: &[u64]) {
     for round in 1..=12 {
         node.tick(10);

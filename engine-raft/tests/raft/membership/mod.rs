@@ -55,7 +55,7 @@ fn sent_payloads(node: &mut RaftNode, peer: u64) -> Vec<Payload> {
     appends.flatten().map(|entry| entry.payload.clone()).collect()
 }
 
-/// Lets an election timeout pass in which only these peers answer.
+/// Lets an election timeout pass in which only these peers respond.
 fn only_these_respond(node: &mut RaftNode, peers: &[u64]) {
     for _ in 0..10 {
         node.tick(10);

@@ -95,7 +95,7 @@ fn an_acknowledgement_from_before_a_removal_counts_for_the_same_disk() {
     assert_eq!(node.engine.status().progress[&NodeId(3)], LogIndex(2));
 }
 
-/// The leader believes that it has the whole log, the question is lost, and an answer from before the removal arrives.
+/// The leader believes that it has the whole log, the question is lost, and a response from before the removal arrives.
 #[test]
 fn a_learner_that_returns_gets_entries_although_no_others_follow() {
     let mut node = leader_that_removed_3();

@@ -1,4 +1,4 @@
-//! Compares the answers of the JSON gateway with etcd's: those of a running etcd, and recorded ones.
+//! Compares the responses of the JSON gateway with etcd's: those of a running etcd, and recorded ones.
 
 use std::fs::File;
 use std::path::Path;

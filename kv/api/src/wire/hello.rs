@@ -47,7 +47,7 @@ pub struct Welcome {
     pub leader: Leader,
     /// The addresses of members, at most [`WELCOME_MEMBERS_MAX`].
     pub members: Vec<String>,
-    /// The maximum number of unanswered requests that the node accepts on this connection.
+    /// The maximum number of outstanding requests that the node accepts on this connection.
     pub window: u32,
 }
 

@@ -13,9 +13,9 @@
 //!
 //! All requests share one stream, because a stream costs more than a request. Each side batches waiting messages
 //! into the next frame, so frames grow under load and a single request is sent at once. A response carries its
-//! request's id, which is unique among the unanswered requests of the connection.
+//! request's id, which is unique among the outstanding requests of the connection.
 //!
-//! A node accepts at most [`Welcome::window`] unanswered requests and stops reading beyond that; QUIC's flow control
+//! A node accepts at most [`Welcome::window`] outstanding requests and stops reading beyond that; QUIC's flow control
 //! then slows the client down. An oversized or malformed frame closes the connection with a reason.
 
 mod frame;
@@ -39,7 +39,7 @@ pub const PROTOCOL_VERSION: u8 = 5;
 pub const FRAME_REQUESTS_MAX: usize = 4096;
 /// The maximum memory, in bytes, that the requests of a frame may use, as measured by [`Request::bytes`].
 pub const REQUESTS_BYTES_MAX: usize = 2 * FRAME_BYTES_MAX;
-/// The maximum span of request numbers that a session has in use, counted from the lowest unanswered number. The
+/// The maximum span of request numbers that a session has in use, counted from the lowest outstanding number. The
 /// cluster keeps this many replies, and a client allocates no number beyond the span.
 pub const SESSION_NUMBERS_MAX: u64 = 4096;
 
@@ -51,7 +51,7 @@ pub mod close {
     pub const REJECTED: u32 = 1;
     /// A frame was invalid or too large, or did not arrive in time.
     pub const BAD_FRAME: u32 = 2;
-    /// The node is stopping. Unanswered writes may have been applied.
+    /// The node is stopping. Outstanding writes may have been applied.
     pub const STOPPING: u32 = 3;
     /// The client has read nothing for too long, and its unsent responses hold the node's memory. The node also resets
     /// a watch's stream with this code; the watch can then resume.

@@ -104,7 +104,7 @@ impl ClientBuilder {
     }
 
     /// Sets the maximum number of requests in flight, from 1 to 65,536; further requests wait. The default is 1,024.
-    /// The session also limits writes to 4,096, counted from the oldest unanswered write.
+    /// The session also limits writes to 4,096, counted from the oldest outstanding write.
     #[must_use]
     pub fn window(mut self, requests: usize) -> ClientBuilder {
         self.window = requests;

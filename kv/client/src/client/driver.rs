@@ -3,14 +3,14 @@
 //!
 //! ```text
 //!   callers ── requests ──▶ ┌────────┐ ── frames ──▶ active link ═══▶ the leader, or another node that forwards
-//!           ◀─ responses ── │ driver │ ◀── events ── draining links    (still have unanswered requests)
+//!           ◀─ responses ── │ driver │ ◀── events ── draining links    (still have outstanding requests)
 //!                           └────────┘ ── dials ──▶ other nodes
 //! ```
 //!
 //! When the leader changes, the client connects to the new leader and then switches; until then the old node forwards
 //! requests. The client also leaves an unhealthy node: a node that is [silent](super::liveness), that leaves requests
-//! unanswered for seconds, or that reports that it has no leader or no quorum. Unanswered requests are then sent again
-//! with their numbers in the session, so each write is still applied once.
+//! outstanding for seconds, or that reports that it has no leader or no quorum. Outstanding requests are then sent
+//! again with their numbers in the session, so each write is still applied once.
 
 mod dialing;
 
@@ -31,7 +31,7 @@ use crate::quic::Dialer;
 use crate::wire::{Leader, Response, append_frame};
 use dialing::Attempt;
 
-/// How long a running node may leave all requests unanswered, beyond four times its usual wait.
+/// How long a running node may leave all requests outstanding, beyond four times its usual wait.
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The maximum number of requests taken from the callers in one batch.
 const SUBMISSIONS_MAX: usize = 1024;
@@ -78,7 +78,7 @@ pub(super) struct Driver {
     follows_leader: bool,
     tracker: RequestTracker<Caller>,
     active: Option<Link>,
-    /// The replaced links that still have unanswered requests, or whose node may turn out to have stalled.
+    /// The replaced links that still have outstanding requests, or whose node may turn out to have stalled.
     draining: Vec<Link>,
     stall_tolerance: StallTolerance,
     /// Each running watch holds a reference, and notifies the driver when it starts.

@@ -92,7 +92,7 @@ impl Link {
         self.writer.clone()
     }
 
-    /// Returns the maximum number of unanswered requests that the node accepts.
+    /// Returns the maximum number of outstanding requests that the node accepts.
     pub(super) fn window(&self) -> usize {
         self.welcome.window as usize
     }

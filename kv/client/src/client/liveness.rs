@@ -58,7 +58,7 @@ struct Probe {
 /// The evidence that one node is running.
 #[derive(Debug)]
 pub(super) struct Liveness {
-    /// When the last response arrived, or when a request was sent while none was unanswered.
+    /// When the last response arrived, or when a request was sent while none was outstanding.
     waiting_since: Instant,
     /// The moving average of the time until the next response. It starts at the round trip time.
     usual_wait: Duration,
@@ -169,7 +169,7 @@ mod tests {
 
     const MILLISECOND: Duration = Duration::from_millis(1);
 
-    /// A connection with an unanswered request, in virtual time.
+    /// A connection with an outstanding request, in virtual time.
     struct Harness {
         liveness: Liveness,
         tolerance: StallTolerance,

@@ -1,5 +1,5 @@
-//! Tracks unanswered requests and decides which outcome to report for each. This module does no I/O and reads no clock:
-//! time is an argument, and frames to send are return values.
+//! Tracks outstanding requests and decides which outcome to report for each. This module does no I/O and reads no
+//! clock: time is an argument, and frames to send are return values.
 //!
 //! ```text
 //!              ┌──────── after a delay: rejected, or outcome unknown ─────────┐
@@ -108,7 +108,7 @@ pub(super) struct RequestTracker<W> {
     retries: BTreeSet<(Instant, u64)>,
     /// The deadlines in ascending order. A completed request stays here until [`RequestTracker::tick`] removes it.
     deadlines: VecDeque<(Instant, u64)>,
-    /// The number of unanswered requests on each link.
+    /// The number of outstanding requests on each link.
     in_flight: IdMap<usize>,
     session: Session,
     session_ttl: Duration,
@@ -253,7 +253,7 @@ impl<W: Waiter> RequestTracker<W> {
         unnumbered.or_else(|| self.ready.pop_front())
     }
 
-    /// Returns the number of unanswered requests on a link.
+    /// Returns the number of outstanding requests on a link.
     pub(super) fn in_flight(&self, link: LinkId) -> usize {
         self.in_flight.get(&link).copied().unwrap_or(0)
     }
@@ -405,7 +405,7 @@ impl<W: Waiter> RequestTracker<W> {
         self.retries.insert((at, id));
     }
 
-    /// Handles a lost link. Its unanswered requests may have arrived; they are queued to be sent again at once.
+    /// Handles a lost link. Its outstanding requests may have arrived; they are queued to be sent again at once.
     pub(super) fn on_link_lost(&mut self, link: LinkId, reason: &str) {
         let is_on_link = |pending: &Pending<W>| pending.link == Some(link);
         let mut ids: Vec<u64> = self.pending.iter().filter(|(_, p)| is_on_link(p)).map(|(id, _)| *id).collect();

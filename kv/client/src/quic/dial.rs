@@ -31,8 +31,8 @@ use crate::wire::{ALPN, ClientHello, HelloError, HelloRejection, ServerHello, We
 /// The bounds of the time limit for each of name lookup, handshake and hellos. It is a quarter of the request timeout.
 const STEP_TIMEOUT_MIN: Duration = Duration::from_millis(1500);
 const STEP_TIMEOUT_MAX: Duration = Duration::from_secs(10);
-/// The time after which a new handshake starts beside an unanswered one. QUIC doubles the delay between the repetitions
-/// of a packet, so the old handshake would be late to notice that a node is back.
+/// The time after which a new handshake starts beside an outstanding one. QUIC doubles the delay between the
+/// repetitions of a packet, so the old handshake would be late to notice that a node is back.
 const REPEAT_INTERVAL: Duration = Duration::from_millis(1500);
 /// The time between attempts at different nodes.
 const NODE_DELAY: Duration = Duration::from_millis(50);

@@ -14,8 +14,8 @@ impl Admin {
     /// Adds a member, promotes a learner, or changes a member's address or priority.
     ///
     /// # Errors
-    /// The errors of [`Admin::change_members`]. The code is [`ErrorCode::BadInput`] if the request is invalid or the
-    /// node's settings differ from the cluster's, and [`ErrorCode::IdInUse`] if the node id belongs to another store.
+    /// The errors of [`Admin::change_members`]. The code is `BadInput` if the request is invalid or the
+    /// node's settings differ from the cluster's, and `IdInUse` if the node id belongs to another store.
     pub async fn put_member(
         &self,
         principal: &Principal,

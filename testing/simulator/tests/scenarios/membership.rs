@@ -129,7 +129,7 @@ fn a_promoted_learner_votes_before_it_knows_of_its_promotion<P: MessageNames>() 
     sim.converges(&[TWO, THREE]);
 }
 
-/// Nodes 2 and 3 were removed and still answer node 1, while the new voters 4 and 5 have elected another leader.
+/// Nodes 2 and 3 were removed and still respond node 1, while the new voters 4 and 5 have elected another leader.
 fn a_replaced_leader_cannot_read_with_replies_of_removed_voters<P: MessageNames>() {
     let mut sim = led_by_one::<P>(3, 2);
     sim.append(ONE, "k", "x");
@@ -393,7 +393,7 @@ fn replicate(sim: &mut Sim<MultiPaxos>, leader: NodeId, others: &[NodeId]) {
     }
 }
 
-/// Nodes 4 and 5 have replaced nodes 1, 2 and 3, which node 3 does not know. Nodes 1 and 2 still answer it.
+/// Nodes 4 and 5 have replaced nodes 1, 2 and 3, which node 3 does not know. Nodes 1 and 2 still respond it.
 fn a_lagging_node_cannot_read_with_replies_of_removed_voters<P: MessageNames>() {
     let mut sim = Sim::<P>::running_with(with_spare_nodes(3, 2, 2));
     sim.campaign(ONE);

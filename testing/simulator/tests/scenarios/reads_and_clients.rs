@@ -56,7 +56,7 @@ fn new_leader_reads<P: MessageNames>(mode: ReadMode) {
     assert_eq!(sim.read_value(read).as_deref(), Some("x"));
 }
 
-/// Node 2 answers a heartbeat of node 1, is elected and acknowledges x. The answer reaches node 1 after a new read
+/// Node 2 answers a heartbeat of node 1, is elected and acknowledges x. The response reaches node 1 after a new read
 /// request: it must not confirm that read.
 fn a_late_heartbeat_reply_does_not_confirm_a_later_read<P: MessageNames>() {
     let mut sim = Sim::<P>::led_by_one(3, Limits::default());
@@ -229,7 +229,7 @@ fn a_write_given_up_in_a_session_has_an_unknown_outcome<P: MessageNames>() {
     sim.write(TWO);
     sim.drop_all_packets();
 
-    // First no answer comes, then the node is down.
+    // First no response comes, then the node is down.
     no_violation(sim.world.elapse(TIMEOUT));
     clients.wake(&mut sim.world).expect("no violation");
     sim.crash(ONE);

@@ -209,8 +209,8 @@ fn a_follower_whose_disk_hangs_gets_each_entry_once<P: MessageNames>() {
     assert!(healthy >= 50 && hanging <= healthy, "{hanging} entries instead of {healthy}");
 }
 
-/// Node 3 is removed and added again by the same leader. The leader's first message to it is lost, and an answer from before
-/// the removal arrives.
+/// Node 3 is removed and added again by the same leader. The leader's first message to it is lost, and a response from
+/// before the removal arrives.
 fn a_member_that_returns_gets_entries_although_no_others_follow() {
     let mut sim = Sim::<Raft>::led_by_one(3, Limits::default());
     sim.append(ONE, "k", "x");

@@ -218,7 +218,7 @@ async fn each_request_says_how_long_the_client_waits_for_this_node() {
     let (first, second) =
         (FakeHttpNode::start([Action::error(503, "no_leader")]).await, FakeHttpNode::start([found()]).await);
     get(&client_of(&[&first, &second])).await.unwrap();
-    // A read leaves time for other nodes; the answer to a write that cannot be repeated may take nearly all of it.
+    // A read leaves time for other nodes; the response to a write that cannot be repeated may take nearly all of it.
     assert!((2_000..3_334).contains(&timeout_ms(&first)) && (2_000..3_334).contains(&timeout_ms(&second)));
     let node = FakeHttpNode::start([written()]).await;
     put(&client_of(&[&node])).await.unwrap();

@@ -58,7 +58,7 @@ struct Script {
     seen: Vec<Seen>,
     connections: usize,
     probes: usize,
-    /// Whether the node leaves probes unanswered.
+    /// Whether the node leaves probes outstanding.
     is_paused: bool,
 }
 

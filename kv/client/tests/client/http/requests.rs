@@ -1,4 +1,4 @@
-//! The requests that each method sends, and how it reads the answers.
+//! The requests that each method sends, and how it reads the responses.
 
 use std::time::Duration;
 

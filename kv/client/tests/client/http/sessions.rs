@@ -1,4 +1,4 @@
-//! Writes in a session are sent again under the same number if an answer is lost.
+//! Writes in a session are sent again under the same number if a response is lost.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ fn written() -> Action {
     Action::ok(json!({"version": 1, "revision": 1}))
 }
 
-/// The answer of a node that has opened or renewed the session.
+/// The response of a node that has opened or renewed the session.
 fn alive(ttl_ms: u64, next_request: u64) -> Action {
     Action::ok(json!({"session": ID, "ttl_ms": ttl_ms, "next_request": next_request}))
 }

@@ -86,7 +86,7 @@ async fn a_cancelled_request_frees_its_place_in_the_window() {
     let sent = link.next_after_session().await;
     first.abort();
     assert!(first.await.unwrap_err().is_cancelled());
-    // The only place is free once the answer has arrived.
+    // The only place is free once the response has arrived.
     link.respond(sent.id, written(1)).await;
     let response = async {
         let second = link.next_after_session().await;
@@ -131,7 +131,7 @@ async fn the_client_connects_to_the_leader() {
         link.respond(request.id, written(1)).await;
         link
     };
-    // The follower may have received the first request. It does not answer, so the request is sent again.
+    // The follower may have received the first request. It does not respond, so the request is sent again.
     let (outcome, mut link) = within(async { tokio::join!(client.put("k", "v"), response) }).await;
     assert!(outcome.is_ok());
     // The leader changes.
