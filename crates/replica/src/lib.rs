@@ -52,6 +52,8 @@ mod applier;
 pub mod clock;
 mod completions;
 mod consistency_check;
+// The simulator and the benches drive an engine without threads.
+#[doc(hidden)]
 pub mod core;
 mod counters;
 mod digest_worker;
@@ -113,10 +115,15 @@ pub use holes::Holes;
 pub use log_summary::{LogSummary, ReportedLog, SummaryRange};
 pub use members::{ChangeError, StableMembers};
 pub use parts::Parts;
-pub use recovery::recover;
 pub use repair::fetch_snapshot;
-pub use snapshots::{Installations, NoSnapshots, NoSnapshotsError, SnapshotPolicy, SnapshotSettings, trim_target};
+pub use snapshots::{NoSnapshots, NoSnapshotsError, SnapshotSettings};
 pub use watchdog::ITERATIONS;
+
+// The simulator runs these parts of the driver in virtual time.
+#[doc(hidden)]
+pub use recovery::recover;
+#[doc(hidden)]
+pub use snapshots::{Installations, SnapshotPolicy, trim_target};
 
 /// The settings that [`start`] takes.
 #[derive(Clone, Debug)]
