@@ -10,9 +10,9 @@ use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, EnumAccess, Error, MapAccess, SeqAccess, VariantAccess, Visitor};
 
-/// The maximum number of items in all lists and maps of a decoded value. A typical item takes 96 bytes of memory. The
+/// The maximum number of items in all lists and maps of a decoded value. At 128 bytes each, they take 64 MiB. The
 /// limit does not depend on the real sizes, because all builds must reject the same commands.
-pub const ITEMS_MAX: usize = (64 << 20) / 96;
+pub const ITEMS_MAX: usize = 1 << 19;
 
 /// The maximum number of lists, maps, enums and options of a decoded value that lie inside each other.
 pub const DEPTH_MAX: usize = 300;

@@ -50,7 +50,11 @@ fn the_check_for_clients_rejects_mvcc_commands() {
 fn decoding_is_bounded_in_depth_and_memory() {
     let nest = |depth, inner| (0..depth).fold(inner, |op, _| txn([op]));
     let mut kv = TestKv::new();
-    assert_eq!(kv.run_batch(vec![request(nest(129, txn([])))]), [kv_machine::Reply::Malformed]);
+    let too_large = kv_api::mvcc::Rejection::TooLarge { what: kv_api::Quantity::Operations, found: 129, limit: 128 };
+    assert_eq!(kv.run_batch(vec![request(nest(129, txn([])))]), [kv_machine::Reply::Mvcc(Box::new(Err(too_large)))]);
+    // Each transaction adds a list and an enum.
+    let too_deep = nest(consensus_api::codec::DEPTH_MAX / 2, txn([]));
+    assert_eq!(kv.run_batch(vec![request(too_deep)]), [kv_machine::Reply::Malformed]);
     assert_eq!([txn([]), put("k", "v")].map(|inner| write(&mut kv, nest(128, inner)).revision), [1, 2]);
     let wide = request(txn(vec![txn([]); 10_000]));
     let small = consensus_api::codec::encode(&vec![&wide; 60]).unwrap();
