@@ -181,8 +181,8 @@ fn gauges_by(
 }
 
 fn histogram(mut metric: MetricEncoder<'_>, durations: &Histogram) -> fmt::Result {
-    // The encoder writes `f64::MAX` as `+Inf`.
-    let bounds = Histogram::BOUNDS_US.into_iter().map(|micros| f64::from(micros) / 1e6).chain([f64::MAX]);
+    // Since prometheus-client 0.25.2, only infinity is written as `+Inf`. Earlier versions required `f64::MAX`.
+    let bounds = Histogram::BOUNDS_US.into_iter().map(|micros| f64::from(micros) / 1e6).chain([f64::INFINITY]);
     let buckets: Vec<(f64, u64)> = bounds.zip(durations.buckets).collect();
     metric.encode_histogram::<NoLabelSet>(durations.sum.as_secs_f64(), durations.count(), &buckets, None)
 }
