@@ -217,7 +217,7 @@ async fn the_document_lists_exactly_the_request_headers() {
     for (method, path, operation) in document.operations() {
         let mut taken = BTreeSet::from([REQUEST_ID_HEADER.to_owned()]);
         for (name, value) in bad {
-            let request = Request::builder().method(method.clone()).uri(filled(&path)).header(name, value);
+            let request = Request::builder().method(method.clone()).uri(filled(&path)).header(name, value.as_bytes());
             let response = node.router.clone().oneshot(request.body(Body::from("{}")).unwrap()).await.unwrap();
             if response.status() != StatusCode::BAD_REQUEST {
                 continue;
