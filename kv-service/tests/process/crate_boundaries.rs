@@ -144,7 +144,10 @@ fn root() -> PathBuf {
 
 #[test]
 fn crates_have_only_the_allowed_dependencies() {
-    let metadata = MetadataCommand::new().manifest_path(root().join("Cargo.toml")).exec().unwrap();
+    // Without a platform, the graph also has dependencies that only WebAssembly links, and one of them leads to tokio.
+    let on_linux = ["--filter-platform=x86_64-unknown-linux-gnu".to_owned()];
+    let metadata =
+        MetadataCommand::new().manifest_path(root().join("Cargo.toml")).other_options(on_linux).exec().unwrap();
     let ours: BTreeMap<&str, &Package> =
         metadata.workspace_packages().into_iter().map(|package| (short(&package.name), package)).collect();
     let known = CRATES.iter().map(|(name, ..)| *name).chain(UNRESTRICTED);
