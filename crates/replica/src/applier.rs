@@ -86,7 +86,6 @@ pub(crate) fn try_apply(
 /// Runs the applier's thread until [`ApplierJob::Finish`], until the senders are gone, or until the state machine
 /// fails, which is fatal.
 pub(crate) fn run(applier: &Mutex<Applier>, jobs: &Receiver<ApplierJob>) -> Result<(), FatalError> {
-    applier.lock().report_tick_interval();
     let mut put_back = None;
     while let Some(job) = put_back.take().or_else(|| jobs.recv().ok()) {
         if matches!(job, ApplierJob::Finish) {
@@ -229,7 +228,7 @@ impl Applier {
     }
 
     /// Tells the engine how often the state machine needs a tick, if that has changed.
-    fn report_tick_interval(&mut self) {
+    pub(crate) fn report_tick_interval(&mut self) {
         let wanted = self.machine.tick_interval();
         if wanted != self.tick_interval {
             self.tick_interval = wanted;

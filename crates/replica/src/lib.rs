@@ -292,6 +292,8 @@ fn start_threads(
         tick_interval: None,
         failure: None,
     }));
+    // If the applier's thread did this, its lock could keep the first entry from the fast path.
+    applier.lock().report_tick_interval();
     let workers = vec![
         thread("writer", completions, {
             let (log, completions, counters) = (log.clone(), completions.clone(), shared.counters.clone());
