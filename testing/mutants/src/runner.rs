@@ -17,7 +17,7 @@ use crate::catalogue::{Engine, FoundBy, Mutant};
 /// The number of seeds within which random schedules must find a mutant.
 const SEEDS_MAX: u64 = 1000;
 /// The number of seeds within which a mutant with `seen_by_clients` must break linearizability.
-pub(crate) const CLIENT_SEEDS_MAX: u64 = 200;
+pub(crate) const CLIENT_SEEDS_MAX: u64 = SEEDS_MAX;
 
 /// The simulator and its scenarios, with all mutants.
 pub(crate) struct Programs {

@@ -30,6 +30,7 @@ scenarios! {
     }
     multi_paxos("Only Multi-Paxos has a prepare phase, and slots between a change and its effect.") {
         the_second_of_two_changes_to_one_version_is_void,
+        a_reader_between_a_change_and_its_effect_must_ask_the_new_voters,
         a_new_leader_gets_promises_of_new_voters_before_it_proposes,
         an_early_prepare_finds_the_value_in_the_first_slot_of_the_new_voters,
     }
@@ -393,7 +394,7 @@ fn replicate(sim: &mut Sim<MultiPaxos>, leader: NodeId, others: &[NodeId]) {
     }
 }
 
-/// Nodes 4 and 5 have replaced nodes 1, 2 and 3, which node 3 does not know. Nodes 1 and 2 still respond it.
+/// Nodes 4 and 5 have replaced nodes 1, 2 and 3, which node 3 does not know. Nodes 1 and 2 still respond to it.
 fn a_lagging_node_cannot_read_with_replies_of_removed_voters<P: MessageNames>() {
     let mut sim = Sim::<P>::running_with(with_spare_nodes(3, 2, 2));
     sim.campaign(ONE);
@@ -424,7 +425,20 @@ fn a_lagging_node_cannot_read_with_replies_of_removed_voters<P: MessageNames>() 
 /// Nodes 4 and 5 have replaced the voters 1, 2 and 3, which node 3 does not know. It stays a learner, so nodes 1 and 2
 /// remain connected to it, and it can fetch their whole logs.
 fn a_reader_that_learns_of_new_voters_must_ask_them<P: MessageNames>() {
-    let mut sim = led_by_one::<P>(3, 2);
+    read_through_replaced_voters(led_by_one::<P>(3, 2));
+}
+
+/// The reader fetches one slot per round trip. So the round that it starts on learning of the change gets its reports
+/// while the old voters still decide the reader's next slot.
+fn a_reader_between_a_change_and_its_effect_must_ask_the_new_voters() {
+    let limits = Limits::default().with(|limits| (limits.message_bytes_max, limits.inflight_messages_max) = (64, 1));
+    let mut sim = Sim::<MultiPaxos>::running_with(WorldConfig { limits, ..with_spare_nodes(3, 2, 16) });
+    sim.campaign(ONE);
+    sim.run(1);
+    read_through_replaced_voters(sim);
+}
+
+fn read_through_replaced_voters<P: MessageNames>(mut sim: Sim<P>) {
     sim.change_members(&[ONE, TWO, THREE], &[FOUR, FIVE]);
     sim.isolate(THREE);
     sim.change_members(&[FOUR, FIVE], &[THREE]);
