@@ -69,7 +69,8 @@ impl SnapshotWorker {
         };
         let mut kept = kept.iter().map(|manifest| manifest.position.index);
         let (newest, older) = (kept.next(), kept.next());
-        let (Some(newest), Some(persisted)) = (newest, self.persisted()) else { return Ok(()) };
+        let Some(newest) = newest else { return Ok(()) };
+        let Some(persisted) = self.persisted() else { return Ok(()) };
         let target = trim_target(newest, older, self.tail_entries, persisted, *self.log_needed_from.lock());
         if target <= self.log.base().index {
             return Ok(());
