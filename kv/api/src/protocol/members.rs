@@ -64,7 +64,7 @@ pub struct MemberRequest {
     #[serde(default)]
     pub learner: bool,
     /// The leader priority. If it is missing, a known member keeps its priority and a new member has priority 0. A
-    /// request with a priority does not promote a known learner.
+    /// request with a priority does not promote a known learner, unless it replaces a member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub priority: Option<u8>,
     /// The engine in the node's store. If it is not the cluster's first engine, the request is rejected.

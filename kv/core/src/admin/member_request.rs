@@ -97,9 +97,11 @@ impl CheckedRequest {
             )));
         };
         // A new address or a priority does not make a learner a voter. In a retry, the address is no longer new.
-        let is_move = body.address.is_some() && self.store.is_none() && self.replaces.is_none();
+        let is_move = body.address.is_some() && self.store.is_none();
         let has_moved = known.is_some_and(|known| known.address != address);
-        let stays_learner = (is_move || has_moved || body.priority.is_some()) && current.learners.contains(&node);
+        // A replacement does, because the cluster would otherwise lose a voter.
+        let keeps_role = (is_move || has_moved || body.priority.is_some()) && self.replaces.is_none();
+        let stays_learner = keeps_role && current.learners.contains(&node);
         let role = if body.learner || stays_learner { MemberChange::Demote(node) } else { MemberChange::Promote(node) };
         let mut changes = vec![MemberChange::Add { node, address, store }, role];
         changes.extend(body.priority.map(|priority| MemberChange::SetPriority(node, priority)));

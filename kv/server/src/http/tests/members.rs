@@ -176,6 +176,16 @@ async fn one_change_can_replace_a_member() {
 }
 
 #[tokio::test]
+async fn a_learner_that_replaces_a_voter_is_promoted_even_with_a_priority_or_a_new_address() {
+    for more in [r#""priority":5"#, r#""address":"127.0.0.1:9004""#] {
+        let node = cluster(&[]);
+        node.post("/v1/members", r#"{"id":4,"address":"127.0.0.1:7004","store":"2c","learner":true}"#).await.ok();
+        node.post("/v1/members", format!(r#"{{"id":4,"replaces":2,{more}}}"#)).await.ok();
+        assert_eq!(ids_by_role(&node), (vec![1, 3, 4], vec![]), "{more}");
+    }
+}
+
+#[tokio::test]
 async fn a_priority_changes_no_role_and_stays_when_the_member_moves() {
     let node = cluster(&[]);
     node.post("/v1/members", r#"{"id":4,"address":"127.0.0.1:7004","store":"2c","learner":true}"#).await.ok();
