@@ -8,8 +8,10 @@ use std::time::Duration;
 use consensus_api::Lane;
 use quinn::congestion::CubicConfig;
 use quinn::{
-    AckFrequencyConfig, ClientConfig, Connection, Endpoint, IdleTimeout, ServerConfig, TransportConfig, VarInt,
+    AckFrequencyConfig, ClientConfig, Connection, Endpoint, EndpointConfig, IdleTimeout, ServerConfig, TransportConfig,
+    VarInt,
 };
+use quinn_proto::RandomConnectionIdGenerator;
 use socket2::{Domain, Protocol, Socket, Type};
 use tracing::debug;
 
@@ -21,6 +23,8 @@ use crate::tls::NodeTls;
 
 /// The maximum number of connections that wait to be accepted.
 const BACKLOG: usize = 256;
+/// The length of a connection id, all of which is random.
+const CONNECTION_ID_BYTES: usize = 8;
 /// The amount of data that may be sent before the first acknowledgement.
 const INITIAL_WINDOW_BYTES: u64 = 256 << 10;
 /// The maximum amount of unread data on a connection that is not authenticated yet.
@@ -54,9 +58,19 @@ pub(crate) async fn open(
     };
     let (server, client) = configs(tls, client_alpn, limits, timing)?;
     let socket = open_socket(address, limits.socket_buffer_bytes).map_err(bind_error)?;
-    let endpoint = Endpoint::new(datagram_size::endpoint_config(), Some(server), socket, Arc::new(QuicRuntime));
+    let endpoint = Endpoint::new(endpoint_config(), Some(server), socket, Arc::new(QuicRuntime));
     let endpoint = endpoint.map_err(bind_error)?;
     Ok((endpoint, client))
+}
+
+/// Returns the settings that all connections of the endpoint share.
+pub(crate) fn endpoint_config() -> EndpointConfig {
+    let mut config = datagram_size::endpoint_config();
+    // quinn's default ids have only 24 random bits, and quinn does not check that the id in a Retry packet is unused.
+    // If another connection has that id, it receives the dialer's packets, and the dial gets no response. With 256 open
+    // connections, that would happen to one in 13,000 dials; see `findings/quinn-retry-reuses-connection-id.sh`.
+    config.cid_generator(|| Box::new(RandomConnectionIdGenerator::new(CONNECTION_ID_BYTES)));
+    config
 }
 
 /// Returns the configurations for incoming and for outgoing connections.

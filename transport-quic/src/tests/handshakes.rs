@@ -1,18 +1,21 @@
-//! The TLS versions, the expired certificates and the number of handshakes that a node accepts.
+//! The TLS versions, the expired certificates and the number of handshakes that a node accepts, and its Retry packets.
 
+use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use consensus_api::NodeId;
 use quinn::{ConnectionError, Endpoint};
+use quinn_proto::DatagramEvent;
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConnection, RootCertStore, ServerConnection};
 use rustls_pki_types::ServerName;
 
 use super::{TIMEOUT, TestCluster, within};
-use crate::TransportConfig;
+use crate::endpoint::{configs, endpoint_config};
+use crate::{LinkTiming, TransportConfig, TransportLimits};
 
 #[test]
 fn a_client_without_tls_1_3_is_rejected() {
@@ -65,4 +68,27 @@ async fn one_address_has_at_most_256_unfinished_handshakes() {
     let refused = dial().await;
     assert!(matches!(refused, Err(ConnectionError::ConnectionClosed(_))), "{refused:?}");
     drop(connections);
+}
+
+/// A dialer that is given the id of another connection gets no response. With 24 random bits, about 12 of these ids
+/// would repeat.
+#[test]
+fn retry_packets_do_not_repeat_a_connection_id() {
+    let tls = TestCluster::new(1).tls(1);
+    let (server, client) = configs(&tls, None, &TransportLimits::default(), &LinkTiming::default()).unwrap();
+    let mut endpoint = quinn_proto::Endpoint::new(Arc::new(endpoint_config()), Some(Arc::new(server)), false, None);
+    let (now, address) = (Instant::now(), "127.0.0.1:1".parse().unwrap());
+    let (_, mut dialer) = endpoint.connect(now, client, address, "node-1.test.quorate").unwrap();
+    let mut initial = Vec::new();
+    assert!(dialer.poll_transmit(now, 1, &mut initial).is_some());
+    let mut ids = HashSet::new();
+    for count in 0..20_000 {
+        let mut retry = Vec::new();
+        let event = endpoint.handle(now, address, None, None, initial.as_slice().into(), &mut retry);
+        let Some(DatagramEvent::NewConnection(incoming)) = event else { panic!("the packet starts no connection") };
+        assert!(endpoint.retry(incoming, &mut retry).is_ok());
+        // After five bytes come the dialer's id and the new id, each preceded by its length (RFC 9000 §17.2.5).
+        let rest = &retry[6 + usize::from(retry[5])..];
+        assert!(ids.insert(rest[1..=usize::from(rest[0])].to_vec()), "an id repeats after {count} packets");
+    }
 }
