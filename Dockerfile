@@ -20,6 +20,6 @@ COPY deploy/quorate.toml /etc/quorate/quorate.toml
 USER 10001
 WORKDIR /var/lib/quorate
 VOLUME /var/lib/quorate
-EXPOSE 7001/udp 8001/tcp
+EXPOSE 7001/udp 7001/tcp 8001/tcp
 ENTRYPOINT ["kv-service"]
 CMD ["--config", "/etc/quorate/quorate.toml"]
