@@ -313,11 +313,12 @@ mod tests {
     fn a_port_in_use_is_reported_with_the_flag_that_avoids_it() {
         let (base, _reservation) = local_cluster::base_port().unwrap();
         let cluster = cluster(&format!("--store memory --relay --no-etcd --base-port {base}"));
+        let _native = std::net::TcpListener::bind(("127.0.0.1", base + 1)).unwrap();
         let _quic = std::net::UdpSocket::bind(("127.0.0.1", base + 2)).unwrap();
         let _relay = std::net::UdpSocket::bind(("127.0.0.1", base + 112)).unwrap();
         let _http = std::net::TcpListener::bind(("127.0.0.1", base + 1003)).unwrap();
         let error = ports::check(&cluster, &Nodes::find(&cluster)).unwrap_err().to_string();
-        let ports = format!(": UDP {}, UDP {}, TCP {};", base + 2, base + 112, base + 1003);
+        let ports = format!(": UDP {}, UDP {}, TCP {}, TCP {};", base + 2, base + 112, base + 1, base + 1003);
         assert!(error.contains(&ports) && error.contains("--base-port"), "{error}");
     }
 

@@ -32,10 +32,13 @@ impl Drop for Cluster {
     }
 }
 
-/// Returns whether the three nodes have closed their ports for QUIC, HTTP and etcd's API.
+/// Returns whether the three nodes have closed their ports for peers, native clients, HTTP and etcd's API.
 fn are_ports_free() -> bool {
     let is_closed = |port: u16| TcpStream::connect(("127.0.0.1", port)).is_err();
-    (1..=3).all(|id| UdpSocket::bind(("127.0.0.1", 7000 + id)).is_ok() && is_closed(8000 + id) && is_closed(8060 + id))
+    (1..=3).all(|id| {
+        UdpSocket::bind(("127.0.0.1", 7000 + id)).is_ok()
+            && [7000 + id, 8000 + id, 8060 + id].into_iter().all(is_closed)
+    })
 }
 
 fn root() -> PathBuf {

@@ -11,7 +11,8 @@ use crate::error::ServiceError;
 /// Fails with a list of all ports that the nodes or the relay cannot bind.
 pub(super) fn check(arguments: &ClusterArgs, nodes: &Nodes) -> Result<(), ServiceError> {
     let mut udp: Vec<u16> = nodes.nodes.iter().map(|node| node.port).collect();
-    let mut tcp: Vec<u16> = udp.iter().map(|port| port.saturating_add(HTTP_OFFSET)).collect();
+    // A node's port serves peers over UDP, and native clients over TCP.
+    let mut tcp: Vec<u16> = udp.iter().flat_map(|port| [*port, port.saturating_add(HTTP_OFFSET)]).collect();
     if arguments.relay {
         tcp.push(super::nodes::relay_control(arguments).port());
         for node in &nodes.nodes {

@@ -176,13 +176,15 @@ async fn nodes_and_clients_meet_through_published_ports(engine: &'static str) {
         // Like a container, a node reaches only the machine that publishes the ports.
         machines.network.ip(id, "route delete 10.77.0.0/24");
         machines.network.ip(id, "route add 10.77.0.4 dev eth0");
-        for (protocol, outer, inner) in [("UDP4", 17_000 + id, 7000), ("TCP4", 18_000 + id, 8000)] {
+        for (protocol, outer, inner) in
+            [("UDP4", 17_000 + id, 7000), ("TCP4", 17_000 + id, 7000), ("TCP4", 18_000 + id, 8000)]
+        {
             let mut relay = machines.network.command(CLIENT, "socat");
             relay.args([
                 format!("{protocol}-LISTEN:{outer},fork,reuseaddr"),
                 format!("{protocol}:10.77.0.{id}:{inner}"),
             ]);
-            machines.spawn(format!("relay{outer}"), &mut relay);
+            machines.spawn(format!("relay-{protocol}-{outer}"), &mut relay);
         }
         let others = match id {
             3 => "--join node4.example:18001".to_owned(),
