@@ -195,7 +195,7 @@ async fn every_client_command_sends_its_credentials() {
     let cluster = Cluster::start("paxos", 1).await;
     let root = cluster.enable_auth().await;
     let bench = |protocol| format!("bench --protocol {protocol} --keys 4 --clients 2 --warmup 0 --count 20");
-    for line in ["status", "members", "session list", "lock name -- true", &bench("quic"), &bench("http")] {
+    for line in ["status", "members", "session list", "lock name -- true", &bench("native"), &bench("http")] {
         cluster.kv_as(&root, line).ok();
         cluster.kv_as("", line).fails(1, &["needs a user"]);
     }

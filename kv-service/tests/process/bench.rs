@@ -1,7 +1,7 @@
 //! The load generator against real nodes: its report, and whether its history is linearizable.
 
 use std::fs::File;
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
@@ -64,10 +64,10 @@ async fn a_short_run_is_linearizable(engine: &'static str, protocol: &str, loop_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn open_and_closed_loops_over_quic_are_linearizable() {
+async fn open_and_closed_loops_over_the_native_protocol_are_linearizable() {
     let open = "--rate 1000 --arrivals poisson --in-flight-max 32 --connections 2";
-    a_short_run_is_linearizable("raft", "quic", "--clients 8 --window 2").await;
-    a_short_run_is_linearizable("paxos", "quic", open).await;
+    a_short_run_is_linearizable("raft", "native", "--clients 8 --window 2").await;
+    a_short_run_is_linearizable("paxos", "native", open).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -101,7 +101,7 @@ async fn reads_writes_scans_and_watchers_work_over_etcds_api() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pinned_load_over_quic_stays_at_a_follower() {
+async fn a_pinned_native_load_stays_at_a_follower() {
     let cluster = Cluster::start_with("raft", 3, &["--election-timeout-ms=60000"]).await;
     let leader = cluster.leader().await;
     let flags = "bench --pin --clients 4 --keys 20 --count 400 --warmup 0";
@@ -110,6 +110,51 @@ async fn a_pinned_load_over_quic_stays_at_a_follower() {
         let metrics = cluster.fetch(id, "/metrics").await.unwrap();
         let is_count = |line: &&str| line.starts_with("quorate_request_duration_seconds_count{interface=\"quic\"");
         assert_eq!(metrics.lines().filter(is_count).any(|line| !line.ends_with(" 0")), has_requests, "node {id}");
+    }
+}
+
+/// Returns the number of sockets that a process has open.
+#[cfg(target_os = "linux")]
+fn sockets_of(pid: u32) -> usize {
+    let files = std::fs::read_dir(format!("/proc/{pid}/fd")).unwrap();
+    let targets = files.filter_map(|file| std::fs::read_link(file.ok()?.path()).ok());
+    targets.filter(|target| target.to_string_lossy().starts_with("socket:")).count()
+}
+
+/// The generator starts with a soft limit on open files that is below its number of clients.
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread")]
+async fn every_client_has_its_connection_and_its_session_before_the_load_begins() {
+    const CLIENTS: usize = 100;
+    let cluster = Cluster::start_with_etcd("raft", 1, &[]).await;
+    for (protocol, flags, sessions) in [
+        ("native", "", Some(CLIENTS)),
+        ("native", "--rate 10", Some(CLIENTS)),
+        ("native", "--connections 1", Some(1)),
+        ("http", "", None),
+        ("http", "--rate 10", None),
+        ("etcd", "", None),
+        ("etcd", "--rate 10", None),
+    ] {
+        let flags = format!("{flags} --clients {CLIENTS} --keys 1 --duration 0.01 --supervised");
+        let bench = match protocol {
+            "etcd" => etcd_bench(&cluster, &flags),
+            _ => cluster.bench(&format!("{flags} --warmup 0 --protocol {protocol}")),
+        };
+        let mut command = Command::new("sh");
+        command.args(["-c", r#"ulimit -Sn 64 && exec "$@""#, "sh"]).arg(bench.get_program()).args(bench.get_args());
+        command.envs(bench.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        let mut bench = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let mut lines = BufReader::new(bench.stdout.take().unwrap()).lines();
+        assert_eq!(lines.next().unwrap().unwrap(), "ready");
+        assert_eq!(sockets_of(bench.id()) >= CLIENTS, !flags.contains("--connections"), "{protocol} {flags}");
+        if let Some(sessions) = sessions {
+            let listed: Value = serde_json::from_str(&cluster.output_of("session list --json")).unwrap();
+            assert_eq!(listed["sessions"].as_array().unwrap().len(), sessions, "{flags}");
+        }
+        writeln!(bench.stdin.take().unwrap()).unwrap();
+        assert_eq!(lines.count(), 3);
+        assert!(bench.wait().unwrap().success());
     }
 }
 
@@ -158,7 +203,7 @@ async fn a_load_over_etcds_api_loses_no_read_when_the_leader_is_killed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_run_removes_its_keys() {
     let cluster = Cluster::start("raft", 1).await;
-    for protocol in ["quic", "http"] {
+    for protocol in ["native", "http"] {
         let flags = "--clients 4 --keys 200 --reads 50 --value-bytes 16 --warmup 0 --duration 600 --progress";
         let mut command = cluster.bench(&format!("{flags} --protocol {protocol}"));
         let mut bench = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
@@ -175,7 +220,7 @@ async fn an_interrupted_run_removes_its_keys() {
 #[tokio::test(flavor = "multi_thread")]
 async fn inserts_and_scans_work_over_both_protocols() {
     let cluster = Cluster::start("raft", 1).await;
-    for (workload, kind, protocol) in [("e", "scan", "quic"), ("e", "scan", "http"), ("d", "get", "quic")] {
+    for (workload, kind, protocol) in [("e", "scan", "native"), ("e", "scan", "http"), ("d", "get", "native")] {
         let log = cluster.directory.path().join("run.hlog");
         let flags = "--clients 4 --keys 200 --count 400 --warmup 0 --value-bytes 16..64";
         let mut command = cluster.bench(&format!("{flags} --workload {workload} --protocol {protocol}"));

@@ -153,7 +153,7 @@ pub(crate) enum Protocol {
 impl Protocol {
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Protocol::Quic => "quic",
+            Protocol::Quic => "native",
             Protocol::Http => "http",
             Protocol::Etcd => "etcd",
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use kv_client::protocol::Consistency;
 
-use super::etcd::{CLIENTS_PER_CONNECTION, EtcdSettings};
+use super::etcd::EtcdSettings;
 use super::keys::Distribution;
 use super::pacing::{Arrivals, Measured};
 use super::workload::{Mix, Sizes, Ycsb};
@@ -23,8 +23,8 @@ const IN_FLIGHT_MAX: u32 = 65_536;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Protocol {
-    /// Many operations on one connection, each write exactly once
-    Quic,
+    /// The protocol of the Rust client, which applies each write exactly once
+    Native,
     /// One operation at a time per connection
     Http,
     /// etcd's v3 API over gRPC, also of etcd itself; --endpoints are the addresses of that API
@@ -36,9 +36,9 @@ pub struct BenchArgs {
     #[command(flatten)]
     pub(super) connection: Connection,
     /// The protocol of the load
-    #[arg(long, value_enum, ignore_case = true, default_value = "quic")]
+    #[arg(long, value_enum, ignore_case = true, default_value = "native")]
     pub(super) protocol: Protocol,
-    /// Closed loop: the number of clients; each starts its next operation when one has ended
+    /// The number of clients, each with its own connection; in an open loop they take the operations in turn
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(super) clients: u32,
     /// Closed loop: operations in flight per client [default: 1]
@@ -53,9 +53,9 @@ pub struct BenchArgs {
     /// Open loop: the maximum number of operations in flight; others start late, and the delay counts as latency [default: 1024]
     #[arg(long, value_name = "OPERATIONS", requires = "rate", value_parser = clap::value_parser!(u32).range(1..=i64::from(IN_FLIGHT_MAX)))]
     in_flight_max: Option<u32>,
-    /// The number of connections [default: quic 1, http one per operation in flight, etcd one per ten]
+    /// Let the clients or watchers share this many connections [default: each has its own]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000))]
-    connections: Option<u32>,
+    pub(super) connections: Option<u32>,
     /// Spread http or etcd requests over all endpoints instead of sending them only to the leader
     #[arg(long)]
     pub(super) spread: bool,
@@ -138,18 +138,18 @@ pub struct BenchArgs {
 impl BenchArgs {
     /// Rejects combinations of flags that the parser cannot check.
     pub(super) fn check(&self) -> Result<(), CliError> {
-        let (is_quic, is_etcd) = (self.protocol == Protocol::Quic, self.protocol == Protocol::Etcd);
+        let (is_native, is_etcd) = (self.protocol == Protocol::Native, self.protocol == Protocol::Etcd);
         let has_credentials = is_etcd && self.connection.credentials.read()?.is_some();
         let contradictions = [
-            (is_quic && self.spread, "--spread needs --protocol http or etcd; over QUIC, choose a node with --pin"),
+            (is_native && self.spread, "--spread needs --protocol http or etcd; otherwise choose a node with --pin"),
             (
                 (self.history.is_some() || self.check) && self.consistency() == Consistency::Stale,
                 "stale reads are not linearizable, so there is nothing to check; leave out --history and --check, or \
                  --consistency stale",
             ),
             (
-                is_quic && self.mix().scans > 0 && self.consistency() != Consistency::Linearizable,
-                "scans over QUIC are linearizable; leave out --consistency, or add --protocol http",
+                is_native && self.mix().scans > 0 && self.consistency() != Consistency::Linearizable,
+                "scans of the native protocol are linearizable; leave out --consistency, or add --protocol http",
             ),
             (
                 is_etcd && self.consistency() == Consistency::Lease,
@@ -185,13 +185,17 @@ impl BenchArgs {
         }
     }
 
+    /// Returns the number of connections that are opened before the load. In an open loop, an HTTP client opens further
+    /// connections while its others are busy, unless `--connections` limits them.
     pub(super) fn connections(&self) -> usize {
-        let default = match self.protocol {
-            Protocol::Quic => 1,
-            Protocol::Http => self.in_flight(),
-            Protocol::Etcd => self.in_flight().div_ceil(CLIENTS_PER_CONNECTION),
-        };
-        self.connections.map_or(default, |given| given as usize).min(self.in_flight())
+        let is_closed_http = self.protocol == Protocol::Http && self.rate.is_none();
+        let own = if is_closed_http || self.watchers.is_some() { self.in_flight() } else { self.clients as usize };
+        self.connections.map_or(own, |given| given as usize).max(self.targets()).min(self.in_flight())
+    }
+
+    /// Returns the number of endpoints that receive the load.
+    pub(super) fn targets(&self) -> usize {
+        if self.spread { self.connection.endpoints.len() } else { 1 }
     }
 
     pub(super) fn keys(&self) -> u64 {
@@ -254,15 +258,21 @@ mod tests {
     }
 
     #[test]
-    fn operations_in_flight_and_connections_follow_from_loop_and_protocol() {
+    fn each_client_has_its_own_connection_unless_a_flag_says_otherwise() {
         for (line, in_flight, connections) in [
-            ("", 64, 1),
+            ("", 64, 64),
+            ("--clients 4 --window 3", 12, 4),
+            ("--clients 256 --connections 1", 256, 1),
+            ("--rate 100", 1024, 64),
+            ("--rate 100 --clients 1", 1024, 1),
             ("--protocol http", 64, 64),
             ("--protocol http --clients 4 --window 3", 12, 12),
             ("--protocol http --clients 4 --connections 2", 4, 2),
             ("--protocol http --rate 100 --in-flight-max 7", 7, 7),
-            ("--protocol etcd", 64, 7),
-            ("--protocol etcd --watchers 1000", 1000, 100),
+            ("--protocol http --rate 100", 1024, 64),
+            ("--protocol etcd", 64, 64),
+            ("--protocol etcd --connections 1 --spread --endpoints a:1,b:1,c:1", 64, 3),
+            ("--protocol etcd --watchers 1000", 1000, 1000),
         ] {
             let arguments = parse(line).unwrap();
             assert_eq!((arguments.in_flight(), arguments.connections()), (in_flight, connections), "{line}");

@@ -16,8 +16,8 @@ pub(super) struct Cluster {
     /// The leader's endpoint, if it is among them.
     leader: Option<String>,
     endpoints: Vec<String>,
-    /// Where the nodes listen for clients over QUIC.
-    pub(super) quic_addresses: Vec<String>,
+    /// Where the nodes listen for native clients.
+    pub(super) native_addresses: Vec<String>,
 }
 
 impl Cluster {
@@ -30,10 +30,10 @@ impl Cluster {
         if arguments.pin {
             endpoints.truncate(1);
         }
-        let mut cluster = Cluster { engine: None, leader: None, endpoints, quic_addresses: Vec::new() };
+        let mut cluster = Cluster { engine: None, leader: None, endpoints, native_addresses: Vec::new() };
         let leader = match arguments.protocol {
             Protocol::Etcd => cluster.ask_etcd_api(arguments).await?,
-            Protocol::Quic | Protocol::Http => cluster.ask_http_api(arguments).await?,
+            Protocol::Native | Protocol::Http => cluster.ask_http_api(arguments).await?,
         };
         if let Some(at) = leader {
             cluster.endpoints.swap(0, at);
@@ -59,7 +59,7 @@ impl Cluster {
         let mut members = status.members;
         members.retain(|member| if arguments.pin { member.id == status.node_id } else { member.voter });
         members.sort_by_key(|member| status.leader_id != Some(member.id));
-        self.quic_addresses = members.into_iter().map(|member| member.address).collect();
+        self.native_addresses = members.into_iter().map(|member| member.address).collect();
         self.engine = Some(status.engine);
         Ok(leader)
     }
@@ -94,13 +94,8 @@ impl Cluster {
     /// as that endpoint responds.
     pub(super) fn endpoints_of(&self, connection: usize, arguments: &BenchArgs) -> Vec<String> {
         let mut endpoints = self.endpoints.clone();
-        endpoints.rotate_left(connection % self.targets(arguments));
+        endpoints.rotate_left(connection % arguments.targets());
         endpoints
-    }
-
-    /// Returns the number of endpoints that receive the load.
-    pub(super) fn targets(&self, arguments: &BenchArgs) -> usize {
-        if arguments.spread { self.endpoints.len() } else { 1 }
     }
 
     /// Returns the target of the load, for the report.
@@ -109,7 +104,7 @@ impl Cluster {
             _ if arguments.spread => "all endpoints".to_owned(),
             Some(leader) => format!("the leader, {leader}"),
             None if arguments.pin => format!("a follower, {}", self.endpoints[0]),
-            None if arguments.protocol == Protocol::Quic => "the leader".to_owned(),
+            None if arguments.protocol == Protocol::Native => "the leader".to_owned(),
             None => "endpoints without the leader".to_owned(),
         }
     }

@@ -1,9 +1,11 @@
 //! One client interface over all three protocols.
 
 use bytes::Bytes;
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::join_all;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use kv_client::protocol::Consistency;
 use kv_client::{Client, ClientError, Expect, HttpClient, KeyRange, ReadOptions, ScanRequest, WriteOptions};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::args::{BenchArgs, Protocol};
@@ -12,65 +14,85 @@ use super::etcd::EtcdClient;
 use super::outcome::{Failure, Found, Stored};
 use crate::error::CliError;
 
-/// The minimum number of workers that write, read or remove the keys before and after the load.
+/// The number of workers that write, read or remove the keys before and after the load.
 pub(super) const KEY_WORKERS: usize = 256;
+/// The maximum number of connections that are being opened at a time. A node limits the handshakes of one address.
+const OPENING_MAX: usize = 64;
+/// The files that the generator needs besides its connections.
+const OTHER_FILES: u64 = 32;
 
-/// The connections of a run, shared by all workers.
+/// The clients of a run. Worker `n` uses client `n`, modulo their number.
 pub(super) enum Connections {
-    /// Each QUIC client carries many operations at a time.
-    Quic(Vec<Client>, Consistency),
-    /// Each HTTP connection carries one operation at a time. There are as many connections as permits.
+    /// Each native client has one connection, which carries many operations at a time.
+    Native(Vec<Client>, Consistency),
+    /// An HTTP client needs a connection for each operation in flight. The permits limit these operations.
     Http { clients: Vec<HttpClient>, permits: Semaphore, read: ReadOptions },
-    /// Each gRPC connection carries many operations at a time.
+    /// Each gRPC client has one connection, which carries many operations at a time.
     Etcd(Vec<EtcdClient>),
 }
 
 impl Connections {
     pub(super) async fn open(arguments: &BenchArgs, cluster: &Cluster) -> Result<Connections, CliError> {
-        let (count, targets) = (arguments.connections(), cluster.targets(arguments));
+        let count = arguments.connections();
+        raise_file_limit(count)?;
         let endpoints = |connection| cluster.endpoints_of(connection, arguments);
         match arguments.protocol {
-            Protocol::Quic => Connections::open_quic(arguments, cluster).await,
+            Protocol::Native => Connections::open_native(arguments, cluster).await,
             Protocol::Http => {
-                let clients = (0..targets).map(|number| arguments.connection.client_of(&endpoints(number)));
+                // Shared connections are the pool of one client for each target.
+                let is_shared = arguments.connections.is_some() && count < arguments.in_flight();
+                let (clients, permits) =
+                    if is_shared { (arguments.targets(), count) } else { (count, arguments.in_flight()) };
+                let clients = (0..clients).map(|number| arguments.connection.client_of(&endpoints(number)));
                 let read = ReadOptions { consistency: arguments.consistency(), timeout: arguments.connection.timeout };
                 Ok(Connections::Http {
                     clients: clients.collect::<Result<_, _>>()?,
-                    permits: Semaphore::new(count),
+                    permits: Semaphore::new(permits),
                     read,
                 })
             }
             Protocol::Etcd => {
                 let client = |number| EtcdClient::new(endpoints(number), arguments.etcd_settings());
-                Ok(Connections::Etcd((0..count.next_multiple_of(targets)).map(client).collect()))
+                Ok(Connections::Etcd((0..count).map(client).collect()))
             }
         }
     }
 
-    async fn open_quic(arguments: &BenchArgs, cluster: &Cluster) -> Result<Connections, CliError> {
+    async fn open_native(arguments: &BenchArgs, cluster: &Cluster) -> Result<Connections, CliError> {
         let count = arguments.connections();
         let mut builder = Client::builder()
-            .endpoints(cluster.quic_addresses.iter().cloned())
+            .endpoints(cluster.native_addresses.iter().cloned())
             .credentials(arguments.connection.credentials.read()?)
             .follow_leader(!arguments.pin)
             .request_timeout(arguments.connection.timeout)
-            .window(arguments.in_flight().max(KEY_WORKERS).div_ceil(count));
+            .window(arguments.in_flight().div_ceil(count).max(KEY_WORKERS));
         if let Some(files) = arguments.connection.tls_files() {
             builder = builder.tls(files);
         }
-        let clients = try_join_all((0..count).map(|_| builder.clone().connect())).await.map_err(|error| match error {
+        let clients = stream::iter(0..count).map(|_| builder.clone().connect()).buffer_unordered(OPENING_MAX);
+        let clients = clients.try_collect().await.map_err(|error| match error {
             ClientError::Tls(error) if arguments.connection.tls_dir.is_none() => CliError::Failed(format!(
                 "{error}; a cluster with its own certificates needs --tls-dir DIR, with ca.pem, client.pem and client.key"
             )),
             error => error.into(),
         })?;
-        Ok(Connections::Quic(clients, arguments.consistency()))
+        Ok(Connections::Native(clients, arguments.consistency()))
+    }
+
+    /// Lets each of the first `count` workers delete a key that does not exist. This opens its connection and its
+    /// session, so that the load does not pay for them. The first failure ends the preparation without an error,
+    /// because the load counts and reports failures.
+    pub(super) async fn prepare(&self, count: usize, missing_key: &str) {
+        let delete = async |worker| self.acquire(worker).await.delete(missing_key.to_owned()).await;
+        let _ = stream::iter(0..count).map(Ok).try_for_each_concurrent(OPENING_MAX, &delete).await;
     }
 
     /// Returns a connection for one operation of this worker; waits while all are in use.
     pub(super) async fn acquire(&self, worker: usize) -> Connection<'_> {
         match self {
-            Connections::Quic(clients, consistency) => Connection::Quic(&clients[worker % clients.len()], *consistency),
+            Connections::Native(clients, consistency) => {
+                Connection::Native(&clients[worker % clients.len()], *consistency)
+            }
             Connections::Http { clients, permits, read } => {
                 // The semaphore is never closed, so there is always a permit.
                 let (client, read) = (&clients[worker % clients.len()], *read);
@@ -96,18 +118,33 @@ impl Connections {
 
     /// Closes the sessions. A session that cannot be closed now expires.
     pub(super) async fn close(&self) {
-        if let Connections::Quic(clients, _) = self {
+        if let Connections::Native(clients, _) = self {
             join_all(clients.iter().cloned().map(Client::close)).await;
         }
+    }
+}
+
+/// Raises the soft limit on open files to the hard limit. Fails if that is too low for these connections.
+fn raise_file_limit(connections: usize) -> Result<(), CliError> {
+    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
+    // If this fails, the soft limit stays, and is checked below.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+    let needed = connections as u64 + OTHER_FILES;
+    match getrlimit(Resource::Nofile).current {
+        Some(limit) if limit < needed => Err(CliError::Failed(format!(
+            "{connections} connections need {needed} open files, and the limit is {limit}; raise it with 'ulimit -n', or \
+             lower --connections"
+        ))),
+        _ => Ok(()),
     }
 }
 
 /// A connection for one operation.
 ///
 /// The futures of HTTP and gRPC are boxed. Otherwise their size would be part of every worker's future, and of every
-/// operation over QUIC.
+/// native operation.
 pub(super) enum Connection<'a> {
-    Quic(&'a Client, Consistency),
+    Native(&'a Client, Consistency),
     Http { client: &'a HttpClient, read: ReadOptions, _permit: Option<SemaphorePermit<'a>> },
     Etcd(&'a EtcdClient),
 }
@@ -115,7 +152,7 @@ pub(super) enum Connection<'a> {
 impl Connection<'_> {
     pub(super) async fn get(&self, key: String) -> Result<Option<Found>, Failure> {
         Ok(match self {
-            Connection::Quic(client, consistency) => {
+            Connection::Native(client, consistency) => {
                 let item = client.get_as(key, *consistency).await?;
                 item.map(|item| Found { value: item.value.0, mod_revision: item.mod_revision, version: item.version })
             }
@@ -129,7 +166,7 @@ impl Connection<'_> {
 
     pub(super) async fn put(&self, key: String, value: Bytes, expect: Expect) -> Result<Stored, Failure> {
         Ok(match self {
-            Connection::Quic(client, _) => client.put_if(key, value, expect).await?.into(),
+            Connection::Native(client, _) => client.put_if(key, value, expect).await?.into(),
             Connection::Http { client, read, .. } => {
                 let options = WriteOptions { expect, ephemeral: false, timeout: read.timeout };
                 Box::pin(client.put(key.as_bytes(), value, options)).await?.into()
@@ -140,7 +177,7 @@ impl Connection<'_> {
 
     pub(super) async fn delete(&self, key: String) -> Result<(), Failure> {
         match self {
-            Connection::Quic(client, _) => client.delete(key).await.map(drop)?,
+            Connection::Native(client, _) => client.delete(key).await.map(drop)?,
             Connection::Http { client, read, .. } => {
                 let options = WriteOptions { timeout: read.timeout, ..WriteOptions::default() };
                 Box::pin(client.delete(key.as_bytes(), options)).await.map(drop)?;
@@ -153,7 +190,7 @@ impl Connection<'_> {
     /// Reads the keys from `start` to before `end`, of which there are no more than `limit`.
     pub(super) async fn scan(&self, start: String, end: String, limit: u64) -> Result<(), Failure> {
         match self {
-            Connection::Quic(client, _) => {
+            Connection::Native(client, _) => {
                 let mut scan = client.scan(KeyRange::between(start, end));
                 while let Some(item) = scan.next().await {
                     item?;

@@ -1,7 +1,7 @@
 //! `kv-service bench`: a load generator for a running cluster.
 //!
 //! ```text
-//!   pacer ── start ──▶ worker × N ── operation ──▶ connections (QUIC, HTTP or gRPC) ──▶ cluster
+//!   pacer ── start ──▶ worker × N ── operation ──▶ connections (native, HTTP, gRPC) ──▶ cluster
 //!                        ▲    │                                                           │
 //!   workload ── mix, ────┘    └── outcome ──▶ stats, timeline ──▶ report, --hdr ◀─────────┘
 //!               keys, values                  history ──▶ --history
@@ -11,6 +11,8 @@
 //! In a *closed loop* a worker starts its next operation when the last one has ended. So a cluster that stalls gets fewer
 //! requests, which flatters its slowest percentiles. In an *open loop* (`--rate`) each operation has an intended start, and its
 //! latency counts from there.
+//!
+//! In both loops each client has its own connection, as separate programs have, unless `--connections` makes them share.
 //!
 //! One thread runs all workers, because the cluster usually shares the machine.
 
@@ -152,6 +154,7 @@ async fn run_load(
     } else {
         pool.for_each("keys written", sampled.iter().copied(), Operation::Put).await?;
     }
+    pool.connections.prepare(arguments.connections(), &pool.key_name(u64::MAX)).await;
     let watchers = match (&pool.connections, arguments.watchers) {
         (Connections::Etcd(clients), Some(_)) => Some(Watchers::open(clients, pool.size, pool.key_name(0)).await?),
         _ => None,

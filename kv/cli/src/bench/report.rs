@@ -58,7 +58,7 @@ impl Run<'_> {
         let Run { arguments, stats, seconds, .. } = self;
         let load = match (arguments.watchers, arguments.rate) {
             (Some(watchers), _) => format!("{watchers} watchers"),
-            (None, Some(rate)) => format!("open loop, {rate} operations/s"),
+            (None, Some(rate)) => format!("open loop, {rate} operations/s from {} clients", arguments.clients),
             (None, None) => format!("closed loop, {} clients × {}", arguments.clients, arguments.window()),
         };
         let mut rows: Vec<(&str, &Latencies)> =
@@ -77,8 +77,10 @@ impl Run<'_> {
         };
         let head = "\tops/s\tmean ms\tp50 ms\tp90 ms\tp99 ms\tp99.9 ms\tmax ms".to_owned();
         let mut text = format!(
-            "{load}, over {} for {seconds:.1} s against {}{}; {} B values, {} keys, {}\n\n{}",
+            "{load}, over {} {} connection{} for {seconds:.1} s against {}{}; {} B values, {} keys, {}\n\n{}",
+            arguments.connections(),
             self.protocol(),
+            if arguments.connections() == 1 { "" } else { "s" },
             self.targets,
             self.engine.map(|engine| format!(" ({engine})")).unwrap_or_default(),
             arguments.value_bytes,

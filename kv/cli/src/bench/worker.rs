@@ -56,11 +56,11 @@ impl WorkerPool {
     }
 
     fn worker(&self, number: usize) -> Worker<'_> {
-        Worker { pool: self, number, rng: rng(self.seed, number as u64) }
+        Worker { pool: self, number, client: number, rng: rng(self.seed, number as u64) }
     }
 
     /// Executes one operation for each key with many concurrent workers, and retries it until it succeeds. On a
-    /// terminal a progress bar shows what is `done`.
+    /// terminal a progress bar shows what is `done`. All workers use the first client, whose batches make this fast.
     pub(super) async fn for_each(
         &self,
         done: &'static str,
@@ -69,12 +69,12 @@ impl WorkerPool {
     ) -> Result<(), CliError> {
         let bar = ProgressBar::new(keys.len() as u64).with_message(done).with_finish(ProgressFinish::AndClear);
         bar.set_style(ProgressStyle::with_template("{bar:30} {pos} of {len} {msg}").unwrap_or(bar.style()));
-        let (keys, workers) = (RefCell::new(keys), self.size.max(KEY_WORKERS));
-        let more = workers - self.size;
-        self.connections.add_permits(more);
-        let work = (0..workers).map(|number| self.worker(number).execute_all(&keys, operation, &bar));
+        let keys = RefCell::new(keys);
+        self.connections.add_permits(KEY_WORKERS);
+        let workers = (0..KEY_WORKERS).map(|number| Worker { client: 0, ..self.worker(number) });
+        let work = workers.map(|worker| worker.execute_all(&keys, operation, &bar));
         let outcome = try_join_all(work).await.map(drop);
-        self.connections.remove_permits(more);
+        self.connections.remove_permits(KEY_WORKERS);
         outcome
     }
 
@@ -92,6 +92,8 @@ impl WorkerPool {
 struct Worker<'a> {
     pool: &'a WorkerPool,
     number: usize,
+    /// Selects the worker's connection.
+    client: usize,
     rng: SmallRng,
 }
 
@@ -152,7 +154,7 @@ impl Worker<'_> {
     /// Returns when the operation was sent, and its outcome.
     async fn execute(&mut self, operation: Operation) -> (Instant, Result<(), Failure>) {
         let pool = self.pool;
-        let connection = pool.connections.acquire(self.number).await;
+        let connection = pool.connections.acquire(self.client).await;
         let sent = Instant::now();
         let outcome = match operation {
             Operation::Put(key) => self.put(&connection, key, Expect::Any, None).await,

@@ -19,8 +19,6 @@ use tokio::sync::Mutex;
 use super::outcome::{Failure, Found, Stored};
 use crate::grpc::{Channel, GrpcError, Method};
 
-/// As in etcd's own performance tests, where 1,000 clients share 100 connections.
-pub(super) const CLIENTS_PER_CONNECTION: usize = 10;
 /// The gRPC codes after which a write has certainly not been applied: `InvalidArgument`, `PermissionDenied`,
 /// `ResourceExhausted` and `Unauthenticated`. etcd also responds with `Unavailable` if a write has timed out.
 const DEFINITE_CODES: [u32; 4] = [3, 7, 8, 16];
