@@ -219,7 +219,7 @@ bench: deps
 # What has been measured already is not measured again; FLAGS=--fresh begins anew. etcd and Kubernetes are fetched first, because
 # the first build takes minutes.
 compare: deps
-	$(if $(filter all,$(PLAN))$(findstring -etcd-,$(PLAN))$(findstring kubernetes,$(PLAN)),scripts/get-etcd)
+	$(if $(filter all,$(PLAN))$(findstring -etcd-,$(PLAN))$(findstring separate-clients,$(PLAN))$(findstring kubernetes,$(PLAN)),scripts/get-etcd)
 	$(if $(filter all,$(PLAN))$(findstring kubernetes,$(PLAN)),scripts/get-kubernetes)
 	$(CARGO) build --profile $(PROFILE) --workspace --examples --bin kv-engines --bin compare
 	target/$(PROFILE)/compare $(addprefix --plan ,$(patsubst all,benches/experiments,$(PLAN))) $(HOSTS:%=--hosts '%') $(AGAINST:%=--against '%') $(FLAGS)

@@ -271,6 +271,7 @@ fn differences(one: &Subject, other: &Subject, case: &Case) -> BTreeSet<String> 
     let flags = one.flags.iter().chain(&other.flags).filter(|it| one.flags.contains(it) != other.flags.contains(it));
     let mut names: BTreeSet<String> = options.chain(flags).cloned().collect();
     names.extend((one.program != other.program).then(|| "the program".to_owned()));
+    names.extend((one.generator != other.generator).then(|| "the load generator".to_owned()));
     names.extend((one.protocol_in(case) != other.protocol_in(case)).then(|| "the client protocol".to_owned()));
     names
 }

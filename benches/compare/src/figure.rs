@@ -34,15 +34,20 @@ pub(crate) enum Figure {
     NewLeaders,
     NodesWithSnapshot,
     CpuPerOperationUs,
+    LeaderCpuPerOperationUs,
+    BusiestThreadCpuPerOperationUs,
     GeneratorCpuPerOperationUs,
     SyncsPerOperation,
     MessagesPerOperation,
     BytesPerOperation,
+    DatagramBytes,
     DiskBytesPerOperation,
+    DiskBytesPerBytePut,
     MemoryBytes,
     Operations,
     FailedOperations,
     BusyShare,
+    Connections,
 }
 
 /// The values of a figure that are better.
@@ -113,15 +118,20 @@ impl Figure {
             Figure::NewLeaders => ("number of new leaders", Unit::Count, Neither),
             Figure::NodesWithSnapshot => ("number of nodes that took a snapshot", Unit::Count, Neither),
             Figure::CpuPerOperationUs => ("CPU time per operation", Unit::Time, Lower),
+            Figure::LeaderCpuPerOperationUs => ("leader's CPU time per operation", Unit::Time, Lower),
+            Figure::BusiestThreadCpuPerOperationUs => ("busiest thread's CPU time per operation", Unit::Time, Lower),
             Figure::GeneratorCpuPerOperationUs => ("generator's CPU time per operation", Unit::Time, Neither),
             Figure::SyncsPerOperation => ("number of syncs per operation", Unit::Count, Lower),
             Figure::MessagesPerOperation => ("number of messages per operation", Unit::Count, Lower),
             Figure::BytesPerOperation => ("traffic per operation", Unit::Bytes, Lower),
+            Figure::DatagramBytes => ("mean size of a datagram between the nodes", Unit::Bytes, Neither),
             Figure::DiskBytesPerOperation => ("disk output per operation", Unit::Bytes, Lower),
+            Figure::DiskBytesPerBytePut => ("number of bytes written to disk per byte put", Unit::Count, Lower),
             Figure::MemoryBytes => ("memory of all nodes", Unit::Bytes, Lower),
             Figure::Operations => ("number of successful operations", Unit::Count, Higher),
             Figure::FailedOperations => ("number of failed operations", Unit::Count, Lower),
             Figure::BusyShare => ("busy share of the CPUs", Unit::Count, Neither),
+            Figure::Connections => ("number of connections", Unit::Count, Neither),
         }
     }
 }

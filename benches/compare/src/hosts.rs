@@ -11,10 +11,12 @@
 mod host;
 mod http;
 mod inspect;
+mod namespace;
 mod protocol;
 mod ssh;
 mod supervisor;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 use std::time::Duration;
@@ -25,6 +27,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 pub(crate) use self::host::Host;
 pub(crate) use self::inspect::HISTORY_FILE;
+pub(crate) use self::namespace::check_namespace;
 pub(crate) use self::protocol::{HistoryCheck, Machine, Request, Signal, Start, Usage};
 pub(crate) use self::ssh::HostsFile;
 pub(crate) use self::supervisor::supervise;
@@ -37,17 +40,36 @@ pub(crate) struct Hosts {
     /// The positions in `all` of the hosts of the nodes, and of the load generators.
     nodes: Vec<usize>,
     load: Vec<usize>,
+    /// This machine again for each MTU, with a supervisor in a network namespace.
+    namespaces: BTreeMap<u16, Hosts>,
 }
 
 impl Hosts {
-    /// Starts a supervisor on each host of the file. Without a file, starts one on this machine, below `out`.
-    pub(crate) async fn connect(file: Option<HostsFile>, programs: &Programs, out: &Path) -> Result<Hosts, BoxError> {
+    /// Starts a supervisor on each host of the file. Without a file, starts one on this machine, below `out`, and
+    /// another one for each MTU.
+    pub(crate) async fn connect(
+        file: Option<HostsFile>,
+        mtus_bytes: BTreeSet<u16>,
+        programs: &Programs,
+        out: &Path,
+    ) -> Result<Hosts, BoxError> {
         let Some(file) = file else {
-            let all = vec![Host::local(programs, out)?];
-            return Ok(Hosts { all, placement: String::new(), nodes: vec![0], load: Vec::new() });
+            let namespaces = mtus_bytes.into_iter().map(|bytes| Ok((bytes, Hosts::local(programs, out, Some(bytes))?)));
+            let namespaces = namespaces.collect::<Result<_, BoxError>>()?;
+            return Ok(Hosts { namespaces, ..Hosts::local(programs, out, None)? });
         };
-        let (nodes, load) = file.positions();
-        Ok(Hosts { all: file.connect(programs).await?, placement: file.placement(), nodes, load })
+        let ((nodes, load), all) = (file.positions(), file.connect(programs).await?);
+        Ok(Hosts { all, placement: file.placement(), nodes, load, namespaces: BTreeMap::new() })
+    }
+
+    fn local(programs: &Programs, out: &Path, mtu_bytes: Option<u16>) -> Result<Hosts, BoxError> {
+        let all = vec![Host::local(programs, out, mtu_bytes)?];
+        Ok(Hosts { all, placement: String::new(), nodes: vec![0], load: Vec::new(), namespaces: BTreeMap::new() })
+    }
+
+    /// Returns the hosts of a case. An MTU must be among those that [`Hosts::connect`] was given.
+    pub(crate) fn with_mtu(&self, mtu_bytes: Option<u16>) -> &Hosts {
+        mtu_bytes.map_or(self, |bytes| &self.namespaces[&bytes])
     }
 
     /// Returns the host of a node. If there are more nodes than hosts, the nodes take the hosts in turn.
@@ -89,12 +111,14 @@ impl Hosts {
 
     /// Waits until the connection to any host has ended, and returns the error.
     pub(crate) async fn lost(&self) -> BoxError {
-        select_all(self.all.iter().map(|host| Box::pin(host.lost()))).await.0
+        let hosts = self.all.iter().chain(self.namespaces.values().flat_map(|namespace| &namespace.all));
+        select_all(hosts.map(|host| Box::pin(host.lost()))).await.0
     }
 
     /// Ends the supervisors, and waits until they have killed their processes.
     pub(crate) async fn close(self) {
-        join_all(self.all.into_iter().map(Host::close)).await;
+        let hosts = self.all.into_iter().chain(self.namespaces.into_values().flat_map(|namespace| namespace.all));
+        join_all(hosts.map(Host::close)).await;
     }
 }
 

@@ -1,9 +1,11 @@
 //! Describes the machine, and measures the CPU time and memory of the machine and of processes. The figures come from
-//! Linux's `/proc`, which counts CPU time in ticks of 10 ms.
+//! Linux's `/proc`, which counts the CPU time of a process in ticks of 10 ms, and that of a thread in nanoseconds.
 
 #[cfg_attr(target_os = "linux", path = "machine/linux.rs")]
 #[cfg_attr(not(target_os = "linux"), path = "machine/other_systems.rs")]
 mod system;
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
@@ -35,7 +37,7 @@ impl MachineTime {
 }
 
 /// What a process has used.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ProcessUse {
     /// The CPU time since the process started, in seconds.
     pub cpu_s: f64,
@@ -43,6 +45,17 @@ pub struct ProcessUse {
     pub memory_bytes: u64,
     /// The bytes written to disk since the process started, or zero if the kernel does not count them.
     pub written_bytes: u64,
+    /// The threads that are running, by their id.
+    pub threads: BTreeMap<i32, ThreadUse>,
+}
+
+/// What a thread has used.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ThreadUse {
+    /// The name that the thread has set, or `main` for the first thread of its process.
+    pub name: String,
+    /// The CPU time since the thread started, in seconds.
+    pub cpu_s: f64,
 }
 
 impl ProcessUse {

@@ -1,11 +1,12 @@
 //! Measures the points of a round.
 //!
 //! ```text
-//!   round ──▶ cluster (nodes, links) ─┬─▶ load: generator, backlog, event, readings ──▶ load_figures ─┬─▶ Point
+//!   round ──▶ cluster (nodes, links) ─┬─▶ aging, load: generator, event, readings ──▶ load_figures ───┬─▶ Point
 //!                                     ├─▶ ranges, or kubernetes with apiserver ──▶ closed_loop ───────┤
 //!                                     └─▶ open_tail ─────────────────────────────────────────────────┘
 //! ```
 
+mod aging;
 mod apiserver;
 mod closed_loop;
 mod cluster;
@@ -13,6 +14,7 @@ mod command_line;
 mod event;
 mod generator;
 mod kubernetes;
+mod leader_cpu;
 mod load;
 mod load_figures;
 mod metrics;
@@ -21,6 +23,7 @@ mod operator;
 mod ranges;
 mod round;
 
+pub(crate) use self::aging::PausedClusters;
 pub(crate) use self::round::Round;
 
 /// The size of a page of a list, as in kubectl.

@@ -60,6 +60,8 @@ pub(crate) struct Subject {
     /// An engine of the program, or `etcd`.
     pub engine: String,
     pub program: Option<PathBuf>,
+    /// The program of the load generator, if the default program cannot talk to this subject.
+    pub generator: Option<PathBuf>,
     pub options: BTreeMap<String, OptionValueReply>,
     pub flags: Vec<String>,
     /// The protocol of the load, in place of the case's protocol.
@@ -226,6 +228,10 @@ impl Plan {
 
     pub(crate) fn subject(&self, name: &str) -> Option<&Subject> {
         self.subjects.iter().find(|subject| subject.name == name)
+    }
+
+    pub(crate) fn case(&self, name: &str) -> Option<&Case> {
+        self.cases.iter().find(|case| case.name == name)
     }
 
     pub(crate) fn needs_apiserver(&self) -> bool {

@@ -29,7 +29,7 @@ pub(crate) struct Program {
 }
 
 pub(crate) struct Programs {
-    /// The program of the load generator, and of subjects that name no program.
+    /// The program of the nodes and of the load generator, for subjects that name no other.
     pub default: PathBuf,
     pub all: BTreeMap<PathBuf, Program>,
     /// The options that a node accepts, by program and engine. Only plans with options fill it.
@@ -73,6 +73,9 @@ impl Programs {
             let (path, Subject { name, engine, options, .. }) = (self.path_of(subject).to_owned(), subject);
             let remedy = if subject.is_etcd() { "run scripts/get-etcd, or set program" } else { "correct program" };
             self.add(&path, remedy)?;
+            if let Some(generator) = &subject.generator {
+                self.add(generator, "correct generator")?;
+            }
             if subject.is_etcd() || (options.is_empty() && !has_case_options) {
                 continue;
             }
@@ -111,9 +114,13 @@ impl Programs {
         subject.program.as_deref().unwrap_or(if subject.is_etcd() { Path::new(ETCD_PATH) } else { &self.default })
     }
 
+    pub(crate) fn generator_of<'a>(&'a self, subject: &'a Subject) -> &'a Path {
+        subject.generator.as_deref().unwrap_or(&self.default)
+    }
+
     /// Returns the programs that measure a plan.
     pub(crate) fn of_plan(&self, plan: &Plan) -> BTreeSet<Program> {
-        let paths = plan.subjects.iter().map(|subject| self.path_of(subject)).chain([self.default.as_path()]);
+        let paths = plan.subjects.iter().flat_map(|subject| [self.path_of(subject), self.generator_of(subject)]);
         let paths = paths.chain(plan.needs_apiserver().then_some(Path::new(APISERVER_PATH)));
         paths.map(|path| self.all[path].clone()).collect()
     }

@@ -4,11 +4,13 @@
 //! ```text
 //!   section ─┬─ sentences ── words        what a plan found, in three sentences
 //!            ├─ plots ────── svg, axis
+//!            ├─ leader                    the leader's CPU time, and the ceiling of a larger node
 //!            └─ tables ───── words
 //! ```
 
 mod axis;
 mod document;
+mod leader;
 mod plots;
 mod section;
 mod sentences;

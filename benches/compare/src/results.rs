@@ -20,7 +20,7 @@ use crate::hosts::Machine;
 use crate::plan::Plan;
 use crate::programs::{Program, Programs, output_of};
 
-const FORMAT: u32 = 4;
+const FORMAT: u32 = 5;
 const FILE: &str = "results.json";
 /// The length of an interval of a timeline.
 pub(crate) const INTERVAL_MS: u64 = 100;
@@ -69,12 +69,24 @@ pub(crate) struct Point {
     pub subject: String,
     pub case: String,
     pub figures: Figures,
+    /// The CPU time of the leader's threads, by their name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub leader_threads: BTreeMap<String, ThreadsCpu>,
     /// The course of the window, if the case has an event.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub timeline: Vec<Interval>,
     /// The latencies of the successful operations, by kind. They are saved in files of their own.
     #[serde(skip)]
     pub histograms: BTreeMap<String, Histogram>,
+}
+
+/// The CPU time per operation of the threads with one name.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct ThreadsCpu {
+    /// The sum over these threads.
+    pub total_us: f64,
+    /// The time of the busiest of these threads.
+    pub busiest_us: f64,
 }
 
 /// The successful operations that ended within [`INTERVAL_MS`].

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use compare::BoxError;
 
-use crate::hosts::{Hosts, HostsFile, stop_requested};
-use crate::measure::Round;
-use crate::plan::Plan;
+use crate::hosts::{Hosts, HostsFile, check_namespace, stop_requested};
+use crate::measure::{PausedClusters, Round};
+use crate::plan::{Case, Plan, Subject};
 use crate::programs::Programs;
 use crate::report;
 use crate::results::{self, Conditions, Results};
@@ -99,19 +99,25 @@ fn read_plans(arguments: &Arguments) -> Result<BTreeMap<String, Plan>, BoxError>
         plans.extend(Plan::read_all(path, &arguments.engines)?);
     }
     let mut plans = Plan::select_cases(plans, &arguments.cases)?;
-    for (name, plan) in plans.iter_mut().filter(|_| arguments.hosts.is_some()) {
-        for case in plan.cases.extract_if(.., |case| case.needs_one_machine()) {
-            eprintln!(
-                "{name}: \"{}\" is left out, because links, hanging disks, ranges and kubernetes need one machine",
-                case.name
-            );
-        }
+    for (name, plan) in &mut plans {
+        plan.cases.retain(|case| {
+            let report = |reason: &BoxError| eprintln!("{name}: \"{}\" is left out, because {reason}", case.name);
+            check_hosts(arguments, case).inspect_err(report).is_ok()
+        });
     }
     plans.retain(|_, plan| !plan.cases.is_empty());
     if plans.is_empty() {
         return Err("there is no case to measure; choose another --plan, or leave out --hosts".into());
     }
     Ok(plans)
+}
+
+/// Fails with the reason if the hosts of this run cannot measure the case.
+fn check_hosts(arguments: &Arguments, case: &Case) -> Result<(), BoxError> {
+    if arguments.hosts.is_some() && case.needs_one_machine() {
+        return Err("links, mtu_bytes, hanging disks, ranges and kubernetes need one machine".into());
+    }
+    case.mtu_bytes.map_or(Ok(()), check_namespace)
 }
 
 /// Connects to the hosts and measures. When this function returns, no process that it has started still runs.
@@ -123,6 +129,8 @@ async fn measure(
 ) -> Result<(), BoxError> {
     let default = arguments.program.clone().unwrap_or(std::env::current_exe()?.with_file_name("kv-engines"));
     let programs = Programs::find(default, names.iter().map(|name| (name, &results.experiments[name].plan)))?;
+    let cases = names.iter().flat_map(|name| &results.experiments[name].plan.cases);
+    let mtus_bytes = cases.filter_map(|case| case.mtu_bytes).collect();
     let stop = stop_requested()?;
     let interrupted = async {
         stop.await;
@@ -130,7 +138,7 @@ async fn measure(
     };
     tokio::pin!(interrupted);
     let hosts = tokio::select! {
-        hosts = Hosts::connect(hosts_file, &programs, &arguments.out) => hosts?,
+        hosts = Hosts::connect(hosts_file, mtus_bytes, &programs, &arguments.out) => hosts?,
         error = &mut interrupted => return Err(error),
     };
     let outcome = tokio::select! {
@@ -157,6 +165,11 @@ async fn measure_rounds(
         let conditions = Conditions::now(programs, &experiment.plan, machines.clone(), hosts.placement.clone());
         experiment.set_conditions(conditions).map_err(|error| format!("{name}: {error}"))?;
     }
+    // Paused clusters refer to their cases and subjects while the results change, so they need a copy.
+    let plans =
+        results.experiments.iter().map(|(name, it)| (name.clone(), (it.plan.clone(), it.plan.subjects_and_control())));
+    let plans: BTreeMap<String, (Plan, Vec<Subject>)> = plans.collect();
+    let mut paused: BTreeMap<String, PausedClusters<'_>> = BTreeMap::new();
     while arguments.minutes.is_none_or(|minutes| began.elapsed().as_secs() / 60 < minutes) {
         let open = results.experiments.iter_mut();
         let open = open.filter(|(name, it)| names.contains(name) && it.rounds.len() < goal(&it.plan));
@@ -164,10 +177,20 @@ async fn measure_rounds(
             break;
         };
         wait_quiet(hosts, arguments.busy_max).await?;
-        let (plan, number, keeps_going) = (&experiment.plan, experiment.rounds.len() + 1, arguments.keep_going);
+        let ((plan, subjects), number, keeps_going) = (&plans[name], experiment.rounds.len() + 1, arguments.keep_going);
         eprintln!("{name}: round {number} of {}", goal(plan));
-        let round = Round { name, plan, number, hosts, programs, out, keeps_going };
-        let points = round.measure(&mut experiment.failures).await?;
+        let round = Round {
+            name: name.clone(),
+            plan,
+            subjects,
+            number,
+            is_last: number == goal(plan),
+            hosts,
+            programs,
+            out,
+            keeps_going,
+        };
+        let points = round.measure(paused.entry(name.clone()).or_default(), &mut experiment.failures).await?;
         results::save_histograms(out, name, number, &points)?;
         experiment.add_round(points);
         results.save(out)?;

@@ -13,7 +13,7 @@ use crate::figure::Figures;
 use crate::plan::Plan;
 use crate::programs::Program;
 use crate::report;
-use crate::results::{Conditions, Experiment, FailedPoint, Point, Results};
+use crate::results::{Conditions, Experiment, FailedPoint, Point, Results, ThreadsCpu};
 
 const PLAN: &str = r#"
 question = "Which is faster?"
@@ -190,6 +190,32 @@ fn the_page_opens_with_the_curve_and_its_data_and_plots_are_files() {
 }
 
 #[test]
+fn the_report_names_the_connections_the_age_and_the_thread_that_limits_a_larger_node() {
+    let plan = "subjects = ['raft']\ncases = [{ name = 'a' }, { name = 'b', aged_puts = 2000000, mtu_bytes = 1500 }]";
+    let mut results = results(plan, 3, |_, case, _| {
+        [(ThroughputPerS, 1e3), (Figure::Connections, [1.0, 4096.0][case]), (Figure::LeaderCpuPerOperationUs, 32.0)]
+            .into()
+    });
+    for point in results.experiments.get_mut("plan").unwrap().rounds.iter_mut().flatten() {
+        let threads = [("native", 20.0, 20.0), ("applier", 2.0, 2.0), ("rocksdb:low", 3.0, 1.5)];
+        let threads =
+            threads.map(|(name, total_us, busiest_us)| (name.to_owned(), ThreadsCpu { total_us, busiest_us }));
+        point.leader_threads = threads.into();
+    }
+    let (_, page) = page(&results, None);
+    for phrase in [
+        "a: raft<br><small>1 connection, new store<",
+        "b: raft<br><small>4,096 connections, store aged by 2,000,000 puts to 10,000 keys, MTU of 1,500 B<",
+        "32 µs<br><small>native 20 µs, rocksdb:low 3 µs, applier 2 µs<",
+        "20 µs<br><small>native<",
+        "200,000/s<br><small>4 native threads<",
+        "500,000/s<br><small>applier<",
+    ] {
+        assert!(page.contains(phrase), "{phrase}: {page}");
+    }
+}
+
+#[test]
 fn many_rounds_with_an_event_give_a_distribution() {
     let plan = "subjects = ['raft']\ndefaults = { event = { kill = 1 } }";
     let (directory, page) =
@@ -234,5 +260,5 @@ fn results_of_an_earlier_format_are_rejected_with_both_formats() {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(file.path(), r#"{"format": 3, "experiments": {"plan": {"plan": {"guesses": []}}}}"#).unwrap();
     let error = Results::fetch(&file.path().to_string_lossy()).unwrap_err().to_string();
-    assert!(error.contains("it has format 3, and this build reads format 4; give --against"), "{error}");
+    assert!(error.contains("it has format 3, and this build reads format 5; give --against"), "{error}");
 }

@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, interval, timeout};
 
+use super::namespace;
 use super::protocol::{PING_INTERVAL, Request, Response, SILENCE_MAX};
 use crate::programs::Programs;
 
@@ -32,8 +33,11 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    pub(super) fn local(programs: &Programs, directory: &Path) -> Result<Host, BoxError> {
-        let mut command = Command::new(std::env::current_exe()?);
+    /// Starts a supervisor on this machine. With an MTU, it and its processes get a network of their own.
+    pub(super) fn local(programs: &Programs, directory: &Path, mtu_bytes: Option<u16>) -> Result<Host, BoxError> {
+        let this = std::env::current_exe()?;
+        let mut command =
+            mtu_bytes.map_or_else(|| Command::new(&this), |bytes| namespace::command(bytes, &this).into());
         command.arg("--supervise").arg(directory);
         let paths = programs.all.keys().map(|path| Ok((path.clone(), path.canonicalize()?)));
         Host::start("this machine", Ipv4Addr::LOCALHOST.into(), paths.collect::<Result<_, BoxError>>()?, command)

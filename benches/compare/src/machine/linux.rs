@@ -4,10 +4,10 @@ use std::fs;
 use std::path::Path;
 
 use procfs::prelude::*;
-use procfs::process::Process;
+use procfs::process::{Process, Stat, Task};
 use procfs::{CpuInfo, CpuTime, KernelStats, Meminfo, MountEntry};
 
-use super::{MachineTime, ProcessUse};
+use super::{MachineTime, ProcessUse, ThreadUse};
 use crate::BoxError;
 
 pub(super) fn machine_time() -> Result<MachineTime, BoxError> {
@@ -25,10 +25,23 @@ pub(super) fn process_use(pid: u32) -> Result<ProcessUse, BoxError> {
     let process = Process::new(pid.try_into()?)?;
     let stat = process.stat()?;
     Ok(ProcessUse {
-        cpu_s: (stat.utime + stat.stime) as f64 / procfs::ticks_per_second() as f64,
+        cpu_s: cpu_s(&stat),
         memory_bytes: stat.rss * procfs::page_size(),
         written_bytes: process.io().map_or(0, |io| io.write_bytes),
+        threads: process.tasks()?.flatten().filter_map(|task| Some((task.tid, thread_use(&task)?))).collect(),
     })
+}
+
+/// Returns `None` if the thread has ended meanwhile.
+fn thread_use(task: &Task) -> Option<ThreadUse> {
+    let stat = task.stat().ok()?;
+    // Ticks are too coarse for a short window, but a kernel may lack the scheduler's statistics.
+    let cpu_s = task.schedstat().map_or_else(|_| cpu_s(&stat), |times| times.sum_exec_runtime as f64 / 1e9);
+    Some(ThreadUse { name: if task.tid == task.pid { "main".to_owned() } else { stat.comm }, cpu_s })
+}
+
+fn cpu_s(stat: &Stat) -> f64 {
+    (stat.utime + stat.stime) as f64 / procfs::ticks_per_second() as f64
 }
 
 /// Returns the model of the CPU.

@@ -50,11 +50,12 @@ pub(super) async fn measure(
 
     let completed: u64 = latencies.values().sum();
     let buckets: Vec<(u64, u64)> = latencies.into_iter().collect();
-    let report = Report { completed, histograms: [(kind.to_owned(), buckets)].into(), ..Report::default() };
+    let (connections, histograms) = (case.clients.unwrap_or(1), [(kind.to_owned(), buckets)].into());
+    let report = Report { completed, connections, histograms, ..Report::default() };
     let mut point = summarize(&Case { window_ms, ..case.clone() }, vec![report])?;
     // Only `kv-service bench` measures these two.
     point.figures.retain(|figure, _| !matches!(figure, Figure::PauseUs | Figure::GeneratorCpuPerOperationUs));
-    point.figures.extend(after.figures_since(&before, Some(completed as f64)));
+    after.add_costs(&mut point, &before, Some(completed as f64));
     Ok((point, began))
 }
 

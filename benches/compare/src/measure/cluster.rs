@@ -38,6 +38,8 @@ pub(super) struct Cluster<'a> {
     pub disk: Option<(Disk, TempDir)>,
     /// The id of the leader when the case began.
     pub leader: u64,
+    /// Whether the store has received the case's `aged_puts`.
+    pub is_aged: bool,
     /// The ids of the nodes that the case calls 1, 2, …
     ids: Vec<u64>,
 }
@@ -55,11 +57,29 @@ impl<'a> Cluster<'a> {
     /// Creates a cluster without nodes. Once it has been started, it must be [removed](Cluster::remove).
     pub(super) fn new(setup: Setup<'a>) -> Cluster<'a> {
         let name = format!("{:08x}", rand::random::<u32>());
-        Cluster { setup, name, nodes: BTreeMap::new(), relay: None, disk: None, leader: 0, ids: Vec::new() }
+        Cluster {
+            setup,
+            name,
+            nodes: BTreeMap::new(),
+            relay: None,
+            disk: None,
+            leader: 0,
+            is_aged: false,
+            ids: Vec::new(),
+        }
+    }
+
+    /// Starts a new cluster, or resumes an aged cluster that was paused after an earlier round.
+    pub(super) async fn start_or_resume(&mut self) -> Result<(), BoxError> {
+        if !self.is_aged {
+            return self.start().await;
+        }
+        self.signal_all(Signal::Resume).await?;
+        self.find_leader().await
     }
 
     /// Starts the nodes, waits until they are in sync with the right leader, and sets the links.
-    pub(super) async fn start(&mut self) -> Result<(), BoxError> {
+    async fn start(&mut self) -> Result<(), BoxError> {
         let case = self.setup.case;
         self.ids = (1..=case.nodes).collect();
         for id in 1..=case.nodes {
@@ -75,10 +95,7 @@ impl<'a> Cluster<'a> {
         for id in 1..=case.nodes {
             self.start_node(id).await?;
         }
-        self.leader = self.elect().await?;
-        if case.leader.is_none() {
-            self.ids.rotate_left(self.leader as usize - 1);
-        }
+        self.find_leader().await?;
         if case.event == Some(Event::Promote) {
             self.add_node(case.nodes + 1).await?;
             self.start_node(case.nodes + 1).await?;
@@ -86,6 +103,16 @@ impl<'a> Cluster<'a> {
         }
         for link in &case.links {
             self.change_directions(&link.faults, |from, to| link.selects(from, to))?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the nodes are in sync with the right leader, and numbers them as the case does.
+    pub(super) async fn find_leader(&mut self) -> Result<(), BoxError> {
+        self.leader = self.elect().await?;
+        if self.setup.case.leader.is_none() {
+            self.ids.sort_unstable();
+            self.ids.rotate_left(self.leader as usize - 1);
         }
         Ok(())
     }
@@ -117,6 +144,13 @@ impl<'a> Cluster<'a> {
         self.nodes[&id].host.execute(Request::Signal { process: self.process_of(id), signal }).await?;
         if signal == Signal::Kill {
             self.nodes.entry(id).and_modify(|node| node.is_running = false);
+        }
+        Ok(())
+    }
+
+    pub(super) async fn signal_all(&mut self, signal: Signal) -> Result<(), BoxError> {
+        for id in self.running() {
+            self.signal(id, signal).await?;
         }
         Ok(())
     }

@@ -15,8 +15,11 @@ use crate::hosts::{HISTORY_FILE, HistoryCheck, Host, Request, Start};
 use crate::plan::{Case, Protocol};
 use crate::results::{INTERVAL_MS, Interval};
 
-/// The clients of a case that sets neither clients nor a rate.
 const CLIENTS_DEFAULT: u64 = 64;
+/// The puts in flight while a store is aged.
+const AGING_CLIENTS: u64 = 1024;
+/// The connections over which etcd is aged. It serves a single connection with few cores.
+const AGING_ETCD_CONNECTIONS: u64 = 32;
 
 /// The fields of `kv-service bench --json` that the figures need.
 #[derive(Debug, Default, Deserialize)]
@@ -26,6 +29,7 @@ pub(super) struct Report {
     /// The operations that were due within the window, and did not start.
     pub not_started: u64,
     pub cpu_s: f64,
+    pub connections: u64,
     /// The failed operations, by kind of operation.
     pub failed_kinds: BTreeMap<String, u64>,
     /// The latencies of the successful operations that began within the window, by kind: microseconds and count.
@@ -35,6 +39,13 @@ pub(super) struct Report {
     #[serde(default)]
     pub timeline: Vec<Interval>,
     pub wrong_response: Option<String>,
+}
+
+/// The field of `kv-service bench --json` that aging needs.
+#[derive(Deserialize)]
+struct AgingReport {
+    /// The successful operations.
+    operations: u64,
 }
 
 /// A time without service, counted from the start of the window.
@@ -53,26 +64,16 @@ pub(super) struct Generators<'a> {
 impl<'a> Generators<'a> {
     /// Starts the generators, and waits until they have connected and written their keys.
     pub(super) async fn start(cluster: &Cluster<'a>) -> Result<Generators<'a>, BoxError> {
-        let Setup { hosts, programs, case, .. } = cluster.setup;
-        let mut hosts = hosts.of_load(cluster.client());
-        hosts.truncate(load_of(case).1.max(1) as usize);
+        let (Setup { subject, case, seed, .. }, hosts) = (cluster.setup, hosts_of(cluster));
         let mut generators = Generators { processes: Vec::new(), has_history: has_history(case) };
-        for (number, host) in hosts.iter().copied().enumerate() {
-            let start = async |name: &str, arguments: Vec<String>| {
-                let (process, program) =
-                    (format!("{}/{name}{number}", cluster.name), host.programs[&programs.default].clone());
-                let start =
-                    Start { process: process.clone(), program, arguments, is_interactive: true, ..Start::default() };
-                host.execute(Request::Start(start)).await.map(|()| process)
-            };
-            let mut arguments = target_flags(cluster);
-            arguments.extend(load_flags(case, number as u64, hosts.len() as u64, cluster.setup.seed));
-            if !host.address.is_loopback() && cluster.setup.subject.protocol_in(case) == Protocol::Quic {
-                let process = start("tls", ["cert", "insecure", "--dir=files"].map(String::from).into()).await?;
-                host.request::<String>(Request::ReadLine { process }).await?;
-                arguments.push(format!("--tls-dir=../tls{number}/files"));
-            }
-            generators.processes.push((host, start("load", arguments).await?));
+        for (number, host) in (0..).zip(hosts.iter().copied()) {
+            let mut flags = ["--supervised", "--histograms"].map(String::from).to_vec();
+            flags.extend(case.spread.then(|| "--spread".to_owned()));
+            flags.extend(load_flags(case, number, hosts.len() as u64, seed));
+            let target = Target { protocol: subject.protocol_in(case), node: case.client.map(|_| cluster.client()) };
+            generators
+                .processes
+                .push((host, start_bench(cluster, host, &format!("load{number}"), target, flags).await?));
         }
         generators.wait_for("ready").await?;
         Ok(generators)
@@ -118,27 +119,77 @@ impl<'a> Generators<'a> {
     }
 }
 
-/// Returns the command with the flags that say where the load goes.
-fn target_flags(cluster: &Cluster<'_>) -> Vec<String> {
-    let Setup { subject, case, .. } = cluster.setup;
-    let protocol = subject.protocol_in(case);
-    let ids = if case.client.is_some() { vec![cluster.client()] } else { (1..=case.nodes).collect() };
-    let address = |id| if protocol == Protocol::Etcd { cluster.nodes[id].etcd } else { cluster.nodes[id].http };
-    let endpoints: Vec<String> = ids.iter().map(|id| format!("http://{}", address(id))).collect();
-    let mut flags = ["bench", "--json", "--supervised", "--histograms", "--keep-keys"].map(String::from).to_vec();
-    flags.extend([format!("--protocol={}", protocol.name()), format!("--endpoints={}", endpoints.join(","))]);
-    flags.extend(case.client.map(|_| "--pin".to_owned()));
-    flags.extend(case.spread.then(|| "--spread".to_owned()));
-    flags
+/// Sends about this many puts to random keys of the case, as fast as the cluster takes them. Returns the number of puts
+/// that were acknowledged, which is at least 1.
+pub(super) async fn put_quickly(cluster: &Cluster<'_>, puts: u64) -> Result<u64, BoxError> {
+    let (Setup { subject, case, .. }, hosts) = (cluster.setup, hosts_of(cluster));
+    let (protocol, connections) =
+        if subject.is_etcd() { (Protocol::Etcd, AGING_ETCD_CONNECTIONS) } else { (Protocol::Native, 1) };
+    let count = hosts.len() as u64;
+    let reports = (0..).zip(hosts).map(async |(number, host)| {
+        let mut flags = store_flags(case, number, count);
+        flags.extend([
+            "--warmup=0".to_owned(),
+            format!("--count={}", share(puts, number, count)),
+            format!("--clients={AGING_CLIENTS}"),
+            format!("--connections={connections}"),
+            // The seeds of the loads are small numbers.
+            format!("--seed={}", u64::MAX - cluster.setup.seed * count - number),
+        ]);
+        let process =
+            start_bench(cluster, host, &format!("aging{number}"), Target { protocol, node: None }, flags).await?;
+        let line: String = host.request(Request::ReadLine { process }).await?;
+        Ok::<_, BoxError>(serde_json::from_str::<AgingReport>(&line)?.operations)
+    });
+    Ok(try_join_all(reports).await?.into_iter().sum())
 }
 
-/// Returns the flag that sets the amount of load, and that amount for all generators together.
-fn load_of(case: &Case) -> (&'static str, u64) {
-    match (case.watchers, case.rate_per_s) {
-        (Some(watchers), _) => ("watchers", watchers),
-        (None, Some(rate_per_s)) => ("rate", rate_per_s),
-        (None, None) => ("clients", case.clients.unwrap_or(CLIENTS_DEFAULT)),
+/// Returns the host of each generator. There are no more generators than watchers, clients or operations per second.
+fn hosts_of<'a>(cluster: &Cluster<'a>) -> Vec<&'a Host> {
+    let Setup { hosts, case, .. } = cluster.setup;
+    let mut hosts = hosts.of_load(cluster.client());
+    let amounts = [case.watchers, case.clients, case.rate_per_s].into_iter().flatten();
+    hosts.truncate(amounts.min().unwrap_or(CLIENTS_DEFAULT).max(1) as usize);
+    hosts
+}
+
+/// Where a generator sends its requests.
+#[derive(Clone, Copy)]
+struct Target {
+    protocol: Protocol,
+    /// The id of the only node that gets requests. If unset, the generator knows all nodes.
+    node: Option<u64>,
+}
+
+/// Starts `kv-service bench` with these further flags, and returns the name of its process.
+async fn start_bench(
+    cluster: &Cluster<'_>,
+    host: &Host,
+    name: &str,
+    Target { protocol, node }: Target,
+    flags: Vec<String>,
+) -> Result<String, BoxError> {
+    let Setup { programs, subject, case, .. } = cluster.setup;
+    let start = async |name: &str, arguments: Vec<String>| {
+        let (process, program) =
+            (format!("{}/{name}", cluster.name), host.programs[programs.generator_of(subject)].clone());
+        let start = Start { process: process.clone(), program, arguments, is_interactive: true, ..Start::default() };
+        host.execute(Request::Start(start)).await.map(|()| process)
+    };
+    let ids = node.map_or_else(|| (1..=case.nodes).collect(), |id| vec![id]);
+    let address = |id| if protocol == Protocol::Etcd { cluster.nodes[id].etcd } else { cluster.nodes[id].http };
+    let endpoints: Vec<String> = ids.iter().map(|id| format!("http://{}", address(id))).collect();
+    let mut arguments = ["bench", "--json", "--keep-keys"].map(String::from).to_vec();
+    arguments.extend([format!("--protocol={}", protocol.name()), format!("--endpoints={}", endpoints.join(","))]);
+    arguments.extend(node.map(|_| "--pin".to_owned()).into_iter().chain(flags));
+    if !host.address.is_loopback() && protocol == Protocol::Native {
+        // A cluster may get several loads, and each needs a new directory for its certificates.
+        let tls = format!("tls-{:08x}", rand::random::<u32>());
+        let process = start(&tls, ["cert", "insecure", "--dir=files"].map(String::from).into()).await?;
+        host.request::<String>(Request::ReadLine { process }).await?;
+        arguments.push(format!("--tls-dir=../{tls}/files"));
     }
+    start(name, arguments).await
 }
 
 /// Watchers check their events themselves, and stale reads cannot be checked.
@@ -152,20 +203,18 @@ fn has_history(case: &Case) -> bool {
 
 /// Returns the flags that describe the load of generator `number` of `count`.
 fn load_flags(case: &Case, number: u64, count: u64, seed: u64) -> Vec<String> {
-    let share = |total: u64| (total + number) / count;
-    let (load, total) = load_of(case);
+    let share = |total: u64| share(total, number, count).to_string();
     let values = [
-        (load, Some(share(total).to_string())),
+        ("watchers", case.watchers.map(share)),
+        ("clients", case.watchers.is_none().then(|| share(case.clients.unwrap_or(CLIENTS_DEFAULT)))),
+        ("rate", case.rate_per_s.map(share)),
+        ("connections", case.connections.map(share)),
         ("arrivals", case.arrivals.clone()),
         ("workload", case.workload.as_ref().map(|workload| workload.to_lowercase())),
         ("reads", case.reads_percent.map(|percent| percent.to_string())),
         ("distribution", case.distribution.clone()),
         ("consistency", case.consistency.clone()),
-        ("value-bytes", case.value_bytes.as_ref().map(ToString::to_string)),
-        ("keys", Some(share(case.keys).max(1).to_string())),
-        ("key-prefix", (count > 1).then(|| format!("bench{number}-"))),
         ("seed", Some((seed * count + number).to_string())),
-        ("timeout-ms", Some(case.timeout_ms.to_string())),
         ("warmup", Some((case.warmup_ms as f64 / 1000.0).to_string())),
         ("duration", Some((case.window_ms as f64 / 1000.0).to_string())),
         ("timeline-ms", case.event.as_ref().map(|_| INTERVAL_MS.to_string())),
@@ -173,7 +222,22 @@ fn load_flags(case: &Case, number: u64, count: u64, seed: u64) -> Vec<String> {
         ("history-keys", has_history(case).then(|| case.history_keys.to_string())),
     ];
     let flags = values.into_iter().filter_map(|(flag, value)| Some(format!("--{flag}={}", value?)));
-    flags.chain(is_checked(case).then(|| "--check".to_owned())).chain(case.load_flags.iter().cloned()).collect()
+    let flags = flags.chain(store_flags(case, number, count)).chain(is_checked(case).then(|| "--check".to_owned()));
+    flags.chain(case.load_flags.iter().cloned()).collect()
+}
+
+/// Returns the flags that the load and the aging of generator `number` of `count` have in common.
+fn store_flags(case: &Case, number: u64, count: u64) -> Vec<String> {
+    let mut flags =
+        vec![format!("--keys={}", share(case.keys, number, count)), format!("--timeout-ms={}", case.timeout_ms)];
+    flags.extend(case.value_bytes.as_ref().map(|bytes| format!("--value-bytes={bytes}")));
+    flags.extend((count > 1).then(|| format!("--key-prefix=bench{number}-")));
+    flags
+}
+
+/// Returns the part of a total that generator `number` of `count` gets, which is at least 1.
+fn share(total: u64, number: u64, count: u64) -> u64 {
+    ((total + number) / count).max(1)
 }
 
 #[cfg(test)]

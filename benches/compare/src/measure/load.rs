@@ -15,13 +15,13 @@ use compare::machine::ProcessUse;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::cluster::Cluster;
-use super::event;
 use super::generator::Generators;
 use super::load_figures::summarize;
 use super::metrics::{Metrics, growth};
+use super::{event, leader_cpu};
 use crate::figure::{Figure, Figures};
 use crate::hosts::Usage;
-use crate::plan::Event;
+use crate::plan::{Case, Event};
 use crate::results::Point;
 
 const LEADERSHIP_MOVED: &str =
@@ -52,7 +52,8 @@ pub(super) async fn measure(cluster: &mut Cluster<'_>) -> Result<Point, BoxError
     cluster.check_running().await?;
     // The costs of the remaining nodes are not those of the cluster.
     let operations = Some(point.figures[&Figure::Operations]).filter(|count| *count > 0.0 && killed.is_none());
-    point.figures.extend(after.figures_since(&before, operations));
+    after.add_costs(&mut point, &before, operations);
+    point.figures.extend(disk_bytes_per_byte_put(case, &point).map(|ratio| (Figure::DiskBytesPerBytePut, ratio)));
     point.figures.extend(event_figures);
     // The same node may have been elected again.
     let has_new_leader = point.figures.get(&Figure::NewLeaders).is_some_and(|count| *count > 0.0);
@@ -60,6 +61,15 @@ pub(super) async fn measure(cluster: &mut Cluster<'_>) -> Result<Point, BoxError
         return Err(LEADERSHIP_MOVED.into());
     }
     Ok(point)
+}
+
+/// Returns the disk output of all nodes per byte of the values that were put. Returns `None` if there was no put, or if
+/// the values differ in size.
+fn disk_bytes_per_byte_put(case: &Case, point: &Point) -> Option<f64> {
+    let puts: u64 =
+        ["put", "rmw"].iter().filter_map(|kind| point.histograms.get(*kind)).flat_map(|it| it.values()).sum();
+    let disk_bytes = point.figures.get(&Figure::DiskBytesPerOperation)? * point.figures[&Figure::Operations];
+    Some(disk_bytes / (puts as f64 * case.fixed_value_bytes() as f64)).filter(|ratio| ratio.is_finite())
 }
 
 /// Performs the event of the case, if it has one, in the window that began at `began`.
@@ -88,6 +98,8 @@ pub(super) async fn check_leader(cluster: &Cluster<'_>) -> Result<(), BoxError> 
 /// The state of the machines and of some nodes at one moment.
 pub(super) struct Reading {
     machines: Vec<Usage>,
+    /// The id of the node that led when the case began.
+    leader: u64,
     /// The usage and the metrics of each node, by id.
     nodes: BTreeMap<u64, (ProcessUse, Metrics)>,
 }
@@ -95,14 +107,23 @@ pub(super) struct Reading {
 impl Reading {
     pub(super) async fn take(cluster: &Cluster<'_>, ids: Vec<u64>) -> Result<Reading, BoxError> {
         let machines = cluster.setup.hosts.usage(&cluster.name).await?;
-        let usage = |id| machines.iter().find_map(|machine| machine.nodes.get(&cluster.process_of(id)).copied());
+        let usage = |id| machines.iter().find_map(|machine| machine.nodes.get(&cluster.process_of(id)).cloned());
         let metrics = cluster.metrics(&ids).await?;
         let nodes = ids.iter().zip(metrics).filter_map(|(id, metrics)| Some((*id, (usage(*id)?, metrics)))).collect();
-        Ok(Reading { machines, nodes })
+        Ok(Reading { machines, leader: cluster.leader, nodes })
+    }
+
+    /// Adds the costs since an earlier reading to a point. Without `operations`, there are no costs per operation.
+    pub(super) fn add_costs(&self, point: &mut Point, earlier: &Reading, operations: Option<f64>) {
+        point.figures.extend(self.figures_since(earlier, operations));
+        let leader = earlier.nodes.get(&self.leader).zip(self.nodes.get(&self.leader));
+        if let Some(((before, after), operations)) = leader.zip(operations) {
+            leader_cpu::add(point, &before.0, &after.0, operations);
+        }
     }
 
     /// Returns the figures of the nodes in this reading. A figure is missing if the nodes lack its metric, as etcd does.
-    pub(super) fn figures_since(&self, earlier: &Reading, operations: Option<f64>) -> Figures {
+    fn figures_since(&self, earlier: &Reading, operations: Option<f64>) -> Figures {
         let pairs = || self.nodes.iter().filter_map(|(id, later)| Some((earlier.nodes.get(id)?, later)));
         let (before, after): (Vec<Metrics>, Vec<Metrics>) =
             pairs().map(|(one, other)| (one.1.clone(), other.1.clone())).unzip();
@@ -110,6 +131,7 @@ impl Reading {
         let used = |of: fn(&ProcessUse) -> f64| Some(pairs().map(|(before, after)| of(&after.0) - of(&before.0)).sum());
         let per_operation = |total: Option<f64>| Some(total? / operations?);
         let snapshots = pairs().map(|(before, after)| after.1.since(&before.1, "quorate_snapshot_index"));
+        let datagrams = grown("wire_sent_datagrams").filter(|count| *count > 0.0);
         let machines = self.machines.iter().zip(&earlier.machines);
         let figures = [
             (Figure::MovedBytes, grown("sent_bytes")),
@@ -121,6 +143,7 @@ impl Reading {
             (Figure::SyncsPerOperation, per_operation(grown("log_syncs"))),
             (Figure::MessagesPerOperation, per_operation(grown("sent_messages"))),
             (Figure::BytesPerOperation, per_operation(grown("sent_bytes"))),
+            (Figure::DatagramBytes, grown("wire_sent_bytes").zip(datagrams).map(|(bytes, count)| bytes / count)),
             (Figure::DiskBytesPerOperation, per_operation(used(|usage| usage.written_bytes as f64))),
             (Figure::MemoryBytes, Some(self.nodes.values().map(|(usage, _)| usage.memory_bytes as f64).sum())),
             (

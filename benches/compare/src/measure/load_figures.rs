@@ -36,6 +36,7 @@ pub(super) fn summarize(case: &Case, reports: Vec<Report>) -> Result<Point, BoxE
     figures.extend([
         (Figure::ThroughputPerS, operations * 1000.0 / case.window_ms as f64),
         (Figure::Operations, operations),
+        (Figure::Connections, sum(|report| report.connections) as f64),
         (Figure::FailedOperations, failed as f64),
         (Figure::PauseUs, reports.iter().map(|report| report.pause_us_max).max().unwrap_or(0) as f64),
     ]);

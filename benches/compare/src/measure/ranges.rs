@@ -2,6 +2,7 @@
 //!
 //! Each response must have the right count, and exactly the expected keys as they were at the expected revision.
 
+use std::cell::RefCell;
 use std::time::Duration;
 
 use compare::BoxError;
@@ -39,9 +40,12 @@ pub(super) async fn measure(ranges: Ranges, cluster: &Cluster<'_>) -> Result<Poi
         write_every(cluster, OVERWRITTEN_STEP).await?;
     }
     let load = Load { ranges, keys: case.keys, value_bytes: case.fixed_value_bytes(), revision };
+    // Each client has its own connection: an operation takes an idle connection, or opens another one.
+    let idle = RefCell::new(vec![client]);
     let operation = async |number: u64| {
-        let mut client = client.clone();
+        let mut client = idle.borrow_mut().pop().unwrap_or_else(|| connect(cluster));
         let response = client.range(load.request(number)).await?.into_inner();
+        idle.borrow_mut().push(client);
         load.check(number, &response).map_err(BoxError::from)
     };
     Ok(closed_loop::measure(cluster, "range", load.cycle(), operation).await?.0)

@@ -1,4 +1,5 @@
-//! One round of a plan: every subject in every case, each on a new cluster unless consecutive cases share one.
+//! One round of a plan: every subject in every case, each on a new cluster unless consecutive cases share one, or an
+//! earlier round has [aged](super::aging) it.
 
 use std::fs;
 use std::path::Path;
@@ -7,6 +8,7 @@ use std::time::Duration;
 use compare::BoxError;
 use futures_util::future::join_all;
 
+use super::aging::{self, PausedClusters};
 use super::apiserver::Apiserver;
 use super::cluster::{Cluster, Setup};
 use super::{Violation, kubernetes, load, open_tail, ranges};
@@ -22,15 +24,21 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 const OVERTIME_MAX: Duration = Duration::from_secs(180);
 /// The time allowed for writing each key before the load.
 const PRELOAD_PER_KEY_MS: u64 = 10;
+/// The time allowed for each put that ages a store.
+const AGING_PER_PUT_MS: u64 = 1;
 /// The maximum number of figures that are printed for a point. The report has all figures.
 const PRINTED_FIGURES_MAX: usize = 3;
 
 pub(crate) struct Round<'a> {
     /// The name of the plan.
-    pub name: &'a str,
+    pub name: String,
     pub plan: &'a Plan,
+    /// The plan's subjects, with the control.
+    pub subjects: &'a [Subject],
     /// The round's number, starting at 1. It seeds the relay and the load, and sets the order of the subjects.
     pub number: usize,
+    /// Whether no round follows that could use an aged cluster again.
+    pub is_last: bool,
     pub hosts: &'a Hosts,
     pub programs: &'a Programs,
     pub out: &'a Path,
@@ -38,17 +46,21 @@ pub(crate) struct Round<'a> {
     pub keeps_going: bool,
 }
 
-impl Round<'_> {
+impl<'a> Round<'a> {
     /// Returns the points that were measured, and adds the others to `failures`. Fails at the first failed point,
     /// unless the round keeps going.
-    pub(crate) async fn measure(&self, failures: &mut Vec<FailedPoint>) -> Result<Vec<Point>, BoxError> {
-        let (subjects, mut points) = (in_order(self.plan.subjects_and_control(), self.number), Vec::new());
+    pub(crate) async fn measure(
+        &self,
+        paused: &mut PausedClusters<'a>,
+        failures: &mut Vec<FailedPoint>,
+    ) -> Result<Vec<Point>, BoxError> {
+        let (subjects, mut points) = (in_order(Vec::from_iter(self.subjects), self.number), Vec::new());
         for cases in self.plan.cases.chunk_by(Case::shares_cluster_with) {
             // Every case measures the baseline, so the list is not empty.
-            let subjects: Vec<Subject> = subjects.iter().filter(|it| cases[0].measures(&it.name)).cloned().collect();
+            let subjects: Vec<&Subject> = subjects.iter().copied().filter(|it| cases[0].measures(&it.name)).collect();
             for together in subjects.chunks(if self.plan.concurrent { subjects.len() } else { 1 }) {
                 let failed_before = failures.len();
-                self.measure_together(together, cases, &mut points, failures).await?;
+                self.measure_together(together, cases, paused, &mut points, failures).await?;
                 if failures.len() > failed_before && !self.keeps_going {
                     return Err("a point failed; fix the cause and repeat the command, or add --keep-going".into());
                 }
@@ -60,41 +72,57 @@ impl Round<'_> {
     /// All clusters are ready before the first case begins, and no cluster stops before all have ended the last case.
     async fn measure_together(
         &self,
-        subjects: &[Subject],
-        cases: &[Case],
+        subjects: &[&'a Subject],
+        cases: &'a [Case],
+        paused: &mut PausedClusters<'a>,
         points: &mut Vec<Point>,
         failures: &mut Vec<FailedPoint>,
     ) -> Result<(), BoxError> {
-        let (hosts, programs, seed, case) = (self.hosts, self.programs, self.number as u64, &cases[0]);
-        let new_cluster = |subject| Cluster::new(Setup { hosts, programs, subject, case, seed, out: self.out });
-        let mut clusters: Vec<Cluster<'_>> = subjects.iter().map(new_cluster).collect();
-        let started = clusters.iter_mut().map(|it| within(START_TIMEOUT, "the cluster is not ready", it.start()));
+        let case = &cases[0];
+        let mut clusters = Vec::from_iter(subjects.iter().map(|subject| self.cluster_of(subject, case, paused)));
+        let started =
+            clusters.iter_mut().map(|it| within(START_TIMEOUT, "the cluster is not ready", it.start_or_resume()));
         let started = join_all(started).await;
         let load_ms: u64 = cases.iter().map(|case| case.warmup_ms + case.window_ms).sum();
-        let limit = OVERTIME_MAX + Duration::from_millis(load_ms + case.keys * PRELOAD_PER_KEY_MS);
+        let preparation_ms = case.keys * PRELOAD_PER_KEY_MS + case.aged_puts * AGING_PER_PUT_MS;
+        let limit = OVERTIME_MAX + Duration::from_millis(load_ms + preparation_ms);
         let outcomes = clusters.iter_mut().zip(started).map(async |(cluster, started)| {
             started?;
             within(limit, "there is no result", self.measure_cases(cluster, cases)).await
         });
         let outcomes = join_all(outcomes).await;
-        for (cluster, outcome) in clusters.iter().zip(outcomes) {
+        for (cluster, outcome) in clusters.into_iter().zip(outcomes) {
+            let is_kept = outcome.is_ok() && case.keeps_cluster() && !self.is_last;
             match outcome {
                 Ok(measured) => points.extend(measured),
                 // A lost host says nothing about the subject.
-                Err(error) if hosts.all.iter().any(Host::is_lost) => return Err(error),
-                Err(error) => failures.push(self.on_failure(cluster, &error).await),
+                Err(error) if cluster.setup.hosts.all.iter().any(Host::is_lost) => return Err(error),
+                Err(error) => failures.push(self.on_failure(&cluster, &error).await),
             }
-            cluster.remove().await?;
+            match is_kept {
+                true => paused.add(cluster, case).await?,
+                false => cluster.remove().await?,
+            }
         }
         Ok(())
     }
 
+    /// Returns the paused cluster of an earlier round, or else a new cluster.
+    fn cluster_of(&self, subject: &'a Subject, case: &'a Case, paused: &mut PausedClusters<'a>) -> Cluster<'a> {
+        let (hosts, seed) = (self.hosts.with_mtu(case.mtu_bytes), self.number as u64);
+        let setup = Setup { hosts, programs: self.programs, subject, case, seed, out: self.out };
+        let mut cluster = paused.take(subject, case).unwrap_or_else(|| Cluster::new(setup));
+        cluster.setup = setup;
+        cluster
+    }
+
     /// Prepares a cluster for the cases that share it, and measures them in order.
-    async fn measure_cases<'a>(&self, cluster: &mut Cluster<'a>, cases: &'a [Case]) -> Result<Vec<Point>, BoxError> {
+    async fn measure_cases(&self, cluster: &mut Cluster<'a>, cases: &'a [Case]) -> Result<Vec<Point>, BoxError> {
         let apiserver = if cases[0].kubernetes.is_some() { Some(kubernetes::start(cluster).await?) } else { None };
         if cases[0].ranges.is_some() {
             ranges::write_keys(cluster).await?;
         }
+        aging::age(cluster).await?;
         let mut points = Vec::new();
         for case in cases {
             cluster.setup.case = case;

@@ -11,6 +11,9 @@ use super::{Kubernetes, Ranges, Subject};
 use crate::figure::Figure;
 
 const TIME_MS_MAX: u64 = 3_600_000;
+const AGED_PUTS_MAX: u64 = 1_000_000_000;
+/// The smallest MTU of IPv6, which also fits QUIC's smallest datagram.
+const MTU_BYTES_MIN: u16 = 1280;
 /// The maximum length of an open tail.
 const TAIL_ENTRIES_MAX: u64 = 16_384;
 
@@ -36,16 +39,22 @@ pub(crate) struct Case {
     pub node_flags: BTreeMap<String, Vec<String>>,
     /// The link faults, applied in order. If there are none, no relay is used.
     pub links: Vec<LinkFaults>,
+    /// The MTU of the network of the nodes and the clients. If unset, they use the machine's network.
+    pub mtu_bytes: Option<u16>,
+    /// The number of puts to random keys that the store receives before the load.
+    pub aged_puts: u64,
 
     pub protocol: Protocol,
     /// The node that receives the load. If unset, the load goes to the leader, and moves on if that node fails.
     pub client: Option<u64>,
     /// Whether the load goes to all nodes.
     pub spread: bool,
-    /// The clients of a closed loop, the rate of an open loop, or the watchers. At most one of them is set.
+    /// The clients of a closed loop, or with `rate_per_s` of an open loop. Watchers replace both fields.
     pub clients: Option<u64>,
     pub rate_per_s: Option<u64>,
     pub watchers: Option<u64>,
+    /// The number of connections that the clients or the watchers share. If unset, each has its own.
+    pub connections: Option<u64>,
     /// The next six fields are values of the flags of `kv-service bench`, which checks them.
     pub arrivals: Option<String>,
     pub workload: Option<String>,
@@ -88,12 +97,15 @@ impl Default for Case {
             engine_flags: BTreeMap::new(),
             node_flags: BTreeMap::new(),
             links: Vec::new(),
-            protocol: Protocol::Quic,
+            mtu_bytes: None,
+            aged_puts: 0,
+            protocol: Protocol::Native,
             client: None,
             spread: false,
             clients: None,
             rate_per_s: None,
             watchers: None,
+            connections: None,
             arrivals: None,
             workload: None,
             reads_percent: None,
@@ -145,7 +157,7 @@ impl fmt::Display for Scalar {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Protocol {
-    Quic,
+    Native,
     Http,
     Etcd,
 }
@@ -153,7 +165,7 @@ pub(crate) enum Protocol {
 impl Protocol {
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Protocol::Quic => "native",
+            Protocol::Native => "native",
             Protocol::Http => "http",
             Protocol::Etcd => "etcd",
         }
@@ -285,9 +297,34 @@ impl Case {
         self.links.iter().rev().filter(|link| link.selects(from, to)).find_map(|link| link.faults.delay_us).unwrap_or(0)
     }
 
-    /// Returns whether the case needs the relay, the simulated disk or a load that runs on this process's machine.
+    /// Returns whether the case needs the relay, the simulated disk, a network namespace or a load that runs on this
+    /// process's machine.
     pub(crate) fn needs_one_machine(&self) -> bool {
-        !self.links.is_empty() || self.event == Some(Event::HangDisk) || self.has_own_load()
+        !self.links.is_empty() || self.event == Some(Event::HangDisk) || self.mtu_bytes.is_some() || self.has_own_load()
+    }
+
+    /// Returns whether a cluster of this case serves all rounds, so that it is aged only once. An event may leave the
+    /// cluster unfit for another load.
+    pub(crate) fn keeps_cluster(&self) -> bool {
+        self.aged_puts > 0 && self.event.is_none()
+    }
+
+    /// Returns whether the next case runs on the same cluster: both need the same nodes and the same preparation, which
+    /// takes longer than their windows.
+    pub(crate) fn shares_cluster_with(&self, next: &Case) -> bool {
+        let preparation = |case: &Case| Case {
+            name: String::new(),
+            swept: None,
+            clients: None,
+            connections: None,
+            reads_percent: None,
+            warmup_ms: 0,
+            window_ms: 0,
+            ranges: case.ranges.and(Some(Ranges::All)),
+            kubernetes: case.kubernetes.and(Some(Kubernetes::List)),
+            ..case.clone()
+        };
+        (self.has_own_load() || self.keeps_cluster()) && preparation(self) == preparation(next)
     }
 
     /// Returns whether the case is part of a sweep over the load, which gives a curve of latency against throughput.
@@ -312,24 +349,42 @@ impl Case {
         rules.try_for_each(|(holds, remedy)| if holds { Ok(()) } else { Err(remedy) })
     }
 
-    fn cluster_rules(&self) -> [(bool, &'static str); 3] {
+    fn cluster_rules(&self) -> [(bool, &'static str); 8] {
         let is_node = |id: &u64| (1..=self.nodes).contains(id);
         let is_id = |id: &String| id.parse().is_ok_and(|id: u64| (1..=self.nodes + 1).contains(&id));
+        let has_bench_load = !self.has_own_load() && self.open_tail.is_none();
         [
             ((1..=9).contains(&self.nodes), "set nodes to 1 to 9"),
             (self.named_nodes().iter().all(is_node), "name only nodes from 1 to the number of nodes"),
             (self.node_flags.keys().all(is_id), "give node_flags the ids of nodes"),
+            (self.mtu_bytes.is_none_or(|bytes| bytes >= MTU_BYTES_MIN), "set mtu_bytes to at least 1280"),
+            // The relay and the other loads run in this process, which is outside the nodes' network namespace.
+            (
+                self.mtu_bytes.is_none() || (has_bench_load && self.links.is_empty()),
+                "leave out links, open_tail, ranges and kubernetes beside mtu_bytes",
+            ),
+            (self.aged_puts <= AGED_PUTS_MAX, "set aged_puts to at most 1000000000"),
+            (self.aged_puts == 0 || has_bench_load, "leave out open_tail, ranges and kubernetes beside aged_puts"),
+            // The links are set once, by the numbers of the nodes, and those numbers follow an elected leader.
+            (
+                self.aged_puts == 0 || self.links.is_empty() || self.leader.is_some(),
+                "set leader beside aged_puts and links",
+            ),
         ]
     }
 
-    fn load_rules(&self, subject: &Subject) -> [(bool, &'static str); 7] {
-        let (loops, protocol) = ([self.clients, self.rate_per_s, self.watchers], subject.protocol_in(self));
+    fn load_rules(&self, subject: &Subject) -> [(bool, &'static str); 8] {
+        let protocol = subject.protocol_in(self);
         [
-            (loops.iter().flatten().count() <= 1, "choose one of clients, rate_per_s and watchers"),
+            (
+                self.watchers.and(self.clients.or(self.rate_per_s)).is_none(),
+                "leave out clients and rate_per_s beside watchers",
+            ),
+            (self.connections != Some(0), "set connections to at least 1"),
             (self.workload.is_none() || self.reads_percent.is_none(), "choose one of workload and reads_percent"),
             (self.arrivals.is_none() || self.rate_per_s.is_some(), "set rate_per_s, or leave out arrivals"),
             (!self.spread || self.client.is_none(), "choose one of client and spread"),
-            (!self.spread || protocol != Protocol::Quic, "set protocol to \"http\" or \"etcd\" to spread the load"),
+            (!self.spread || protocol != Protocol::Native, "set protocol to \"http\" or \"etcd\" to spread the load"),
             (self.watchers.is_none() || protocol == Protocol::Etcd, "set protocol to \"etcd\" to measure watchers"),
             (self.window_ms > 0 && self.window_ms.max(self.warmup_ms) <= TIME_MS_MAX, "use times of 1 ms to an hour"),
         ]

@@ -40,22 +40,7 @@ impl Case {
         self.ranges.is_some() || self.kubernetes.is_some()
     }
 
-    /// Returns whether the next case runs on the same cluster: both need the same nodes and the same preparation.
-    pub(crate) fn shares_cluster_with(&self, next: &Case) -> bool {
-        let preparation = |case: &Case| Case {
-            name: String::new(),
-            swept: None,
-            clients: None,
-            warmup_ms: 0,
-            window_ms: 0,
-            ranges: case.ranges.and(Some(Ranges::All)),
-            kubernetes: case.kubernetes.and(Some(Kubernetes::List)),
-            ..case.clone()
-        };
-        self.has_own_load() && preparation(self) == preparation(next)
-    }
-
-    /// Returns the size of the values of `ranges` or `kubernetes`, or zero if `value_bytes` is not a number.
+    /// Returns the size of the values, or zero if `value_bytes` is not a number.
     pub(crate) fn fixed_value_bytes(&self) -> usize {
         match &self.value_bytes {
             None => VALUE_BYTES_DEFAULT,
@@ -65,7 +50,7 @@ impl Case {
     }
 
     pub(super) fn own_load_rules(&self, subject: &Subject) -> [(bool, &'static str); 5] {
-        let has_other_load = self.rate_per_s.or(self.watchers).or(self.reads_percent).is_some()
+        let has_other_load = self.rate_per_s.or(self.watchers).or(self.reads_percent).or(self.connections).is_some()
             || [&self.workload, &self.distribution, &self.consistency].iter().any(|field| field.is_some())
             || !self.load_flags.is_empty()
             || self.spread;

@@ -52,8 +52,8 @@ fn the_guide_has_only_valid_plans_and_names_every_field_and_figure() {
 fn only_cases_with_the_same_preparation_share_a_cluster() {
     let plans = Plan::read_all(&root().join("benches/experiments"), &[]).unwrap();
     let sizes = |name: &str| plans[name].cases.chunk_by(Case::shares_cluster_with).map(<[Case]>::len).collect();
-    let sizes: [Vec<usize>; 3] = ["17-etcd-api", "19-etcd-lists", "20-kubernetes"].map(sizes);
-    assert_eq!(sizes, [vec![1, 1, 1, 1], vec![3, 1], vec![4]]);
+    let sizes: [Vec<usize>; 4] = ["17-etcd-api", "19-etcd-lists", "20-kubernetes", "28-separate-clients"].map(sizes);
+    assert_eq!(sizes, [vec![1, 1, 1, 1], vec![3, 1], vec![4], vec![1, 1, 1, 1, 1, 1, 1, 2]]);
     assert!(plans["20-kubernetes"].needs_apiserver() && !plans["19-etcd-lists"].needs_apiserver());
     assert!(plans["20-kubernetes"].cases.iter().all(Case::needs_one_machine));
 }
@@ -133,7 +133,12 @@ fn a_wrong_plan_is_rejected_with_the_remedy() {
         ("nodes = 4", "open_tail = { entries = 20000, puts_per_entry = 1 }", "at most 16384"),
         ("nodes = 4", "client = 1, event = { kill = 1 }", "keeps running"),
         ("nodes = 4", "event = { pause = { node = 1, for_ms = 5000 } }", "raise window_ms"),
-        ("nodes = 4", "clients = 1, rate_per_s = 1", "choose one"),
+        ("nodes = 4", "clients = 1, watchers = 1", "beside watchers"),
+        ("nodes = 4", "connections = 0", "at least 1"),
+        ("nodes = 4", "mtu_bytes = 576", "at least 1280"),
+        ("nodes = 4", "mtu_bytes = 1500, links = [{ faults = { delay_us = 1 } }]", "beside mtu_bytes"),
+        ("nodes = 4", "aged_puts = 1, links = [{ faults = { delay_us = 1 } }]", "set leader"),
+        ("nodes = 4", "aged_puts = 1, protocol = 'etcd', ranges = 'all'", "beside aged_puts"),
         ("nodes = 4", "watchers = 1", "protocol to \"etcd\""),
         ("nodes = 4", "kubernetes = 'list'", "protocol to \"etcd\""),
         ("nodes = 4", "protocol = 'etcd', kubernetes = 'list', ranges = 'all'", "one of ranges and kubernetes"),

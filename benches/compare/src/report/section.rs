@@ -4,8 +4,8 @@ use compare::units::{Unit, percent, ratio, whole};
 
 use super::document::{Document, Text};
 use super::plots::Plots;
-use super::sentences::sentences;
-use super::{tables, words};
+use super::sentences::{loads, sentences};
+use super::{leader, tables, words};
 use crate::estimate::POWER;
 use crate::figure::Figure;
 use crate::hosts::Machine;
@@ -34,6 +34,9 @@ impl<'a> Section<'a> {
         for (prefix, run) in &self.runs {
             document.paragraph(Text::new(&format!("{prefix}{}", sentences(run))));
         }
+        if self.run.points().next().is_some() {
+            document.paragraph(Text::new(&loads(self.run)));
+        }
         let (main, others) = plots.main_and_others();
         document.plots(main);
         if !plan.remark.is_empty() {
@@ -48,6 +51,7 @@ impl<'a> Section<'a> {
                 tables::figure(&self.runs, *figure, document);
             });
         }
+        leader::write(&self.runs, document);
         if !others.is_empty() {
             document.details("More plots", false, |document| document.plots(others));
         }

@@ -1,12 +1,14 @@
 //! The three sentences with which a plan's section opens: the figures, the verdicts, and the noise. They are about the
-//! primary figure in the primary case, and name every subject.
+//! primary figure in the primary case, and name every subject. A further sentence names the connections
+//! and the store.
 
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 
 use super::words;
 use crate::analysis::{Finding, Summary};
 use crate::figure::Figure;
-use crate::plan::Subject;
+use crate::plan::{Case, Subject};
 use crate::results::Experiment;
 
 pub(super) fn sentences(run: &Experiment) -> String {
@@ -16,6 +18,28 @@ pub(super) fn sentences(run: &Experiment) -> String {
     let first = if run.plan.primary_case().is_on_curve() { peaks(run) } else { None };
     let sentences = [first.or_else(|| Some(figures(run))), verdicts(run), Some(noise(run))];
     sentences.into_iter().flatten().collect::<Vec<_>>().join(" ")
+}
+
+/// Names the connections and the store of the primary case, and says whether the other cases have the same.
+pub(super) fn loads(run: &Experiment) -> String {
+    let of_case = |case: &Case| {
+        let mut subjects: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for Subject { name, .. } in &run.plan.subjects {
+            if run.points_of((name, &case.name)).next().is_some() {
+                subjects.entry(words::load(run, (name, &case.name))).or_default().push(name.clone());
+            }
+        }
+        let is_common = subjects.len() == 1;
+        let loads = subjects
+            .into_iter()
+            .map(|(load, names)| if is_common { load } else { format!("{load} for {}", words::list(names)) });
+        loads.collect::<Vec<_>>().join("; ")
+    };
+    let primary = of_case(run.plan.primary_case());
+    match run.plan.cases.iter().all(|case| of_case(case) == primary) {
+        true => format!("Conditions of all figures: {primary}."),
+        false => format!("Conditions{}: {primary}. The tables name the conditions of every figure.", in_case(run)),
+    }
 }
 
 /// Returns the words that name the primary case, if the plan has others.
@@ -33,10 +57,13 @@ fn peaks(run: &Experiment) -> Option<String> {
     let peak = |Subject { name, .. }: &Subject| {
         let cases = run.plan.cases.iter().filter(|case| case.swept.as_ref().is_some_and(|it| it.series == *series));
         let center = |figure, case| run.summary(figure, (name, case))?.center();
-        let points =
-            cases.filter_map(|case| center(Figure::ThroughputPerS, &case.name).zip(center(Figure::P99Us, &case.name)));
-        let (throughput, p99_us) = points.max_by(|one, other| one.0.total_cmp(&other.0))?;
-        Some(format!("{} for {name} (p99 {})", Figure::ThroughputPerS.show(throughput), Figure::P99Us.show(p99_us)))
+        let points = cases.filter_map(|case| {
+            Some((center(Figure::ThroughputPerS, &case.name)?, center(Figure::P99Us, &case.name)?, case))
+        });
+        let (throughput, p99_us, case) = points.max_by(|one, other| one.0.total_cmp(&other.0))?;
+        let (throughput, p99) = (Figure::ThroughputPerS.show(throughput), Figure::P99Us.show(p99_us));
+        let connections = words::connections(run, (name, &case.name)).map(|text| format!(", {text}"));
+        Some(format!("{throughput} for {name} (p99 {p99}{})", connections.unwrap_or_default()))
     };
     let peaks = words::list(run.plan.subjects.iter().map(peak).collect::<Option<_>>()?);
     let of = if series.is_empty() { String::new() } else { format!(" in “{series}”") };

@@ -3,7 +3,7 @@
 use compare::units::{percent, ratio, whole};
 
 use super::document::{Document, Text};
-use super::words;
+use super::{leader, words};
 use crate::analysis::{Finding, Outcome, Summary};
 use crate::figure::Figure;
 use crate::plan::{Case, Check, Claim, Subject};
@@ -29,9 +29,12 @@ pub(super) fn figure(runs: &Runs<'_>, figure: Figure, document: &mut Document) {
 fn figure_row(prefix: &str, run: &Experiment, figure: Figure, case: &Case, subject: &Subject) -> Option<Vec<Text>> {
     let (of, baseline) = ((subject.name.as_str(), case.name.as_str()), &run.plan.baseline);
     let (value, note) = words::summary(figure, run.summary(figure, of)?);
+    let thread = leader::busiest_thread(run, of).filter(|_| figure == Figure::BusiestThreadCpuPerOperationUs);
     let mut row = vec![
-        Text::new(&format!("{prefix}{}: {}", case.name, subject.name)).note(&circumstances(run, of)),
-        Text::new(&value).note(&note),
+        Text::new(&format!("{prefix}{}: {}", case.name, subject.name))
+            .note(&words::load(run, of))
+            .note(&circumstances(run, of)),
+        Text::new(&value).note(&note).note(thread.map_or("", |(name, _)| name)),
     ];
     if subject.name == *baseline {
         row.extend([Text::new("–"), Text::new("baseline")]);
@@ -73,8 +76,11 @@ pub(super) fn prediction(runs: &Runs<'_>, claim: &Claim, document: &mut Document
 
 fn check_row(check: &Check, prefix: &str, run: &Experiment) -> Vec<Text> {
     let Check { figure, of, over, min, max } = check;
-    let series: Vec<String> =
-        [of].into_iter().chain(over).map(|(subject, case)| format!("{subject} ({case})")).collect();
+    let series: Vec<String> = [of]
+        .into_iter()
+        .chain(over)
+        .map(|(subject, case)| format!("{subject} ({case}; {})", words::load(run, (subject, case))))
+        .collect();
     let show = |bound| if over.is_some() { ratio(bound) } else { figure.show(bound) };
     let bounds = [("≥", *min), ("≤", *max)].into_iter();
     let bounds = bounds.filter_map(|(sign, bound)| Some(Text::new(&format!("{sign} {}", show(bound?)))));

@@ -3,11 +3,13 @@
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
-use compare::units::Unit;
+use compare::units::{Unit, whole};
 
 use crate::analysis::{Cause, Finding, Summary};
 use crate::estimate::Estimate;
 use crate::figure::{Direction, Figure};
+use crate::plan::Protocol;
+use crate::results::Experiment;
 
 /// Returns a figure, and a note with its interval or its maximum. The note may be empty.
 pub(super) fn summary(figure: Figure, summary: Summary) -> (String, String) {
@@ -59,6 +61,29 @@ pub(super) fn cause(cause: &Cause) -> String {
         }
         Cause::Unknown => "cause not isolated".to_owned(),
     }
+}
+
+/// Names the connections of a subject in a case, such as "256 connections". A case without a load has none.
+pub(super) fn connections(run: &Experiment, of: (&str, &str)) -> Option<String> {
+    let count = *run.values(Figure::Connections, of).first()? as u64;
+    let (plan, case) = (&run.plan, run.plan.case(of.1)?);
+    let subject = plan.subject(of.0).or(plan.subject(&plan.baseline))?;
+    // In an open loop, an HTTP client opens a further connection while its others are busy.
+    let may_grow =
+        subject.protocol_in(case) == Protocol::Http && case.rate_per_s.is_some() && case.connections.is_none();
+    let bound = if may_grow { "at least " } else { "" };
+    Some(format!("{bound}{} connection{}", whole(count), if count == 1 { "" } else { "s" }))
+}
+
+/// Names the connections, the age of the store and the MTU of a subject in a case.
+pub(super) fn load(run: &Experiment, of: (&str, &str)) -> String {
+    let case = run.plan.case(of.1);
+    let store = case.map(|case| match case.aged_puts {
+        0 => "new store".to_owned(),
+        puts => format!("store aged by {} puts to {} keys", whole(puts), whole(case.keys)),
+    });
+    let mtu = case.and_then(|case| case.mtu_bytes).map(|bytes| format!("MTU of {} B", whole(bytes.into())));
+    [connections(run, of), store, mtu].into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
 /// Joins items as in a sentence: "a, b and c".

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process_group};
 
-use crate::{ENDLESS_PLAN, Workspace, said, wait_until};
+use crate::{ENDLESS_PLAN, Workspace, program, said, wait_until};
 
 #[test]
 fn each_kind_of_case_has_its_figures_and_a_second_run_resumes() {
@@ -20,7 +20,15 @@ fn each_kind_of_case_has_its_figures_and_a_second_run_resumes() {
             "missed tail" => figure("rewritten_entries") == 150.0 && figure("moved_bytes") > 150.0 * 256.0,
             "no election" => figure("unrecovered") == 1.0 && point["timeline"].as_array().unwrap().len() == 15,
             "memory" => figure("operations") > 0.0 && figure("get_p50_us") > 0.0,
-            "closed loop" => figure("syncs_per_operation") > 0.0 && figure("memory_bytes") > 0.0,
+            "closed loop" => {
+                let of_thread = |name: &str| point["leader_threads"][name]["busiest_us"].as_f64().unwrap();
+                figure("syncs_per_operation") > 0.0
+                    && figure("memory_bytes") > 0.0
+                    && figure("connections") == 8.0
+                    && figure("leader_cpu_per_operation_us") < figure("cpu_per_operation_us")
+                    && figure("busiest_thread_cpu_per_operation_us") >= of_thread("main").max(of_thread("writer"))
+                    && point["figures"]["disk_bytes_per_byte_put"].is_number()
+            }
             _ => figure("operations") <= 75.0 && figure("put_p50_us") > 0.0,
         };
         assert!(holds, "{point}");
@@ -113,6 +121,38 @@ fn the_keys_that_precede_a_backlog_do_not_count_as_catching_up() {
     assert!(said.contains("2 points, 0 failed"), "{said}");
 }
 
+/// The generator of each subject is a script that records its arguments.
+#[test]
+fn an_aged_cluster_gets_its_puts_once_and_serves_every_case_and_round() {
+    let workspace = Workspace::new(
+        "subjects = [{ engine = 'raft', generator = 'generator' }]\n\
+         baseline_once = true\n\
+         cases = [{ name = 'own', clients = 4 }, { name = 'shared', clients = 4, connections = 1 }]\n\
+         [defaults]\n\
+         leader = 1\n\
+         flags = ['--election-timeout-ms=60000']\n\
+         aged_puts = 5000\n\
+         keys = 100\n\
+         warmup_ms = 0\n\
+         window_ms = 1000",
+    );
+    let (calls, program) = (workspace.path("calls"), program());
+    let script = format!("#!/bin/sh\necho \"$@\" >>'{}'\nexec '{}' \"$@\"\n", calls.display(), program.display());
+    // If this process wrote the file, a child that another test is starting could still hold it open for writing.
+    let write = ["-c", r#"printf %s "$0" >generator && chmod +x generator"#, &script];
+    assert!(Command::new("sh").args(write).current_dir(workspace.path("")).status().unwrap().success());
+    let said = said(workspace.compare_rounds(2).output().unwrap(), true);
+    assert!(said.contains("4 points, 0 failed") && workspace.is_clean("out"), "{said}");
+    let calls = workspace.read("calls");
+    let values = |flag: &str| Vec::from_iter(calls.split_whitespace().filter_map(|word| word.strip_prefix(flag)));
+    assert_eq!(values("--count="), ["5000", "4096"]);
+    assert!(values("--endpoints=").windows(2).all(|pair| pair[0] == pair[1]), "{calls}");
+    let page = workspace.read("out/index.html");
+    for connections in ["own: raft<br><small>4 connections", "shared: raft<br><small>1 connection"] {
+        assert!(page.contains(&format!("{connections}, store aged by 5,000 puts to 100 keys")), "{page}");
+    }
+}
+
 #[test]
 fn a_failed_point_ends_the_run_at_once_unless_it_keeps_going() {
     let cases = "cases = [{ name = 'a', flags = ['--no-such-flag'] }, { name = 'b', distribution = 'normal' }]";
@@ -159,6 +199,34 @@ fn no_node_outlives_a_killed_supervisor() {
     let killed = Command::new("pkill").args(["-9", "--parent", &compare.id().to_string()]).status().unwrap();
     assert!(killed.success() && !compare.wait().unwrap().success());
     wait_until("no process is left", || workspace.processes_in("out").is_empty());
+}
+
+mod needs_user_networks {
+    use super::*;
+
+    #[test]
+    #[ignore = "make test runs it if it can"]
+    fn an_mtu_limits_the_datagrams_between_the_nodes() {
+        let workspace = Workspace::new(
+            "subjects = ['raft']\n\
+             baseline_once = true\n\
+             cases = [{ name = 'loopback' }, { name = 'Ethernet', mtu_bytes = 1500 }]\n\
+             [defaults]\n\
+             leader = 1\n\
+             flags = ['--election-timeout-ms=60000']\n\
+             clients = 4\n\
+             value_bytes = 65536\n\
+             warmup_ms = 0\n\
+             window_ms = 1000",
+        );
+        said(workspace.compare().output().unwrap(), true);
+        let experiment = workspace.experiment();
+        let datagram_bytes =
+            |point: usize| experiment["rounds"][0][point]["figures"]["datagram_bytes"].as_f64().unwrap();
+        // The headers of IPv4 and UDP take 28 bytes.
+        assert!(datagram_bytes(0) > 1500.0 && datagram_bytes(1) <= 1472.0, "{experiment}");
+        assert!(workspace.is_clean("out"));
+    }
 }
 
 mod needs_etcd {

@@ -48,13 +48,13 @@ impl Workspace {
 
     /// Returns the command for one round.
     fn compare(&self) -> Command {
-        // Another package builds the program that is measured. Cargo puts it beside this one.
-        let compare = Path::new(env!("CARGO_BIN_EXE_compare"));
-        let program = compare.with_file_name("kv-service");
-        assert!(program.exists(), "{} is missing; run: cargo build --release --package kv-service", program.display());
-        let mut command = Command::new(compare);
-        command.args(["--busy-max", "1.0", "--rounds", "1", "--plan", "plan.toml", "--out", "out", "--program"]);
-        command.arg(program).current_dir(self.0.path());
+        self.compare_rounds(1)
+    }
+
+    fn compare_rounds(&self, rounds: u32) -> Command {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_compare"));
+        command.args(["--busy-max", "1.0", "--rounds", &rounds.to_string(), "--plan", "plan.toml", "--out", "out"]);
+        command.arg("--program").arg(program()).current_dir(self.0.path());
         command
     }
 
@@ -77,6 +77,13 @@ impl Workspace {
         let mut names = fs::read_dir(self.path(name)).unwrap().map(|entry| entry.unwrap().file_name());
         self.processes_in(name).is_empty() && !names.any(|name| name.to_string_lossy().starts_with("run-"))
     }
+}
+
+/// Returns the program that is measured. Another package builds it, and Cargo puts it beside `compare`.
+fn program() -> PathBuf {
+    let program = Path::new(env!("CARGO_BIN_EXE_compare")).with_file_name("kv-service");
+    assert!(program.exists(), "{} is missing; run: cargo build --release --package kv-service", program.display());
+    program
 }
 
 /// Asserts whether a run has succeeded, and returns what it has printed.
