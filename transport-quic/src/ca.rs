@@ -43,7 +43,7 @@ impl Authority {
     /// # Errors
     /// Fails if the key cannot be generated or cannot sign.
     pub fn generate(cluster: &str, valid_days: u32) -> Result<Authority, TransportError> {
-        Authority::with_key(KeyPair::generate()?, cluster, valid_days)
+        Authority::with_key(generate_key()?, cluster, valid_days)
     }
 
     pub(crate) fn with_key(key: KeyPair, cluster: &str, valid_days: u32) -> Result<Authority, TransportError> {
@@ -156,7 +156,7 @@ impl Authority {
         valid_days: u32,
     ) -> Result<SignedCertificate, TransportError> {
         hosts.iter().try_for_each(|host| Authority::check_host(host))?;
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         let names = [name.to_string()].into_iter().chain(hosts.iter().cloned()).collect();
         let mut params = parameters(&name.to_string(), names, valid_days)?;
         params.is_ca = IsCa::ExplicitNoCa;
@@ -170,6 +170,11 @@ impl Authority {
         let certificate_pem = params.signed_by(&key, &self.issuer)?.pem();
         Ok(SignedCertificate { certificate_pem, key_pem: key.serialize_pem() })
     }
+}
+
+/// Generates a P-256 key. rcgen's default is P-384, whose signatures make a handshake several times as expensive.
+fn generate_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }
 
 fn parameters(subject: &str, names: Vec<String>, valid_days: u32) -> Result<CertificateParams, TransportError> {

@@ -181,7 +181,11 @@ fn config(ca_path: &Path, ca: &[u8], identity: Option<Identity>) -> Result<Clien
     }
     // Do not use the process-wide default provider, which another crate may have chosen.
     #[allow(deprecated, reason = "the alternative to ring adds minutes to the first build")]
-    let provider: Arc<CryptoProvider> = Arc::new(rustls::crypto::ring::default_provider());
+    let mut provider: CryptoProvider = rustls::crypto::ring::default_provider();
+    // A rustls server picks P-384 if it is offered at all, whatever the order. That key exchange takes milliseconds,
+    // and after a failover all clients connect at once. Every node supports X25519.
+    provider.kx_groups = vec![rustls::crypto::ring::kx_group::X25519];
+    let provider = Arc::new(provider);
     let inner = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone())
         .build()
         .map_err(|error| unusable(&error))?;

@@ -33,6 +33,13 @@ fn a_client_without_tls_1_3_is_rejected() {
     }
 }
 
+/// rcgen's default is P-384, with which thousands of clients take many seconds to connect.
+#[test]
+fn generated_keys_are_on_the_curve_p_256() {
+    // A signature has about 72 bytes with P-256, and 104 with P-384.
+    assert!(TestCluster::new(1).tls(1).sign(b"claim").unwrap().bytes.len() < 90);
+}
+
 #[test]
 fn an_expired_certificate_is_not_loaded_and_its_signatures_are_rejected() {
     let cluster = TestCluster::new(1);
