@@ -25,6 +25,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use kv_api::protocol::Consistency;
 use kv_machine::AuthState;
 
 use crate::backend::{Backend, SharedBarrier};
@@ -66,7 +67,7 @@ impl Auth {
             passwords: Passwords::new(),
             started_without_users: backend.kv.auth().version == 0,
             has_caught_up: AtomicBool::new(false),
-            barrier: SharedBarrier::new(backend.clone(), CATCH_UP_TIMEOUT),
+            barrier: SharedBarrier::new(backend.clone(), Consistency::Linearizable),
             backend,
         }
     }
@@ -208,7 +209,8 @@ impl Auth {
         if self.backend.leader().is_none() {
             return false;
         }
-        let has_caught_up = matches!(tokio::time::timeout(CATCH_UP_TIMEOUT, self.barrier.pass()).await, Ok(Ok(())));
+        let has_caught_up =
+            matches!(tokio::time::timeout(CATCH_UP_TIMEOUT, self.barrier.pass(CATCH_UP_TIMEOUT)).await, Ok(Ok(())));
         self.has_caught_up.fetch_or(has_caught_up, Ordering::Release);
         has_caught_up
     }

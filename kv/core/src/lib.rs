@@ -1,7 +1,7 @@
 //! Implements the key-value service of one node, independent of any client protocol, engine or store.
 //!
 //! ```text
-//!   HTTP │ QUIC │ etcd's API         decode, call the service, encode
+//!   HTTP │ native │ etcd's API       decode, call the service, encode
 //!   ─────────────────────────────────────────────────────────────────
 //!   Service ─┬─ write    admission, permissions, batches, retries
 //!            ├─ read     read barriers; memory first, then a thread that may block
@@ -36,6 +36,7 @@ mod status;
 mod tasks;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+mod throttle;
 pub mod watch;
 pub mod write;
 

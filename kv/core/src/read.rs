@@ -56,7 +56,8 @@ pub struct Reader {
     /// queues.
     scans: ReadQueue,
     ranges: RangeQueues,
-    barrier: Arc<SharedBarrier>,
+    linearizable: Arc<SharedBarrier>,
+    lease: Arc<SharedBarrier>,
     events: ReadQueue,
     /// The queue for short reads that wait only for the state machine's lock. Writes at a space limit need these
     /// reads, so they must not wait behind ranges.
@@ -86,13 +87,15 @@ impl Reader {
         let [keys, scans, events, state] =
             [KEY_BATCH_MAX, 1, 1, 1].map(|batch_max| ReadQueue::new(backend.kv.clone(), batch_max));
         let ranges = RangeQueues::new(&backend.kv);
-        let barrier = SharedBarrier::new(backend.clone(), backend.settings.request_timeout);
+        let [linearizable, lease] = [Consistency::Linearizable, Consistency::Lease]
+            .map(|consistency| SharedBarrier::new(backend.clone(), consistency));
         Reader {
             backend,
             auth,
             memory: memory.reads.clone(),
             results: memory.results.clone(),
-            barrier,
+            linearizable,
+            lease,
             keys,
             scans,
             ranges,
@@ -111,13 +114,25 @@ impl Reader {
         self.backend.barrier(consistency, timeout).await
     }
 
-    /// Works like a linearizable [`Reader::barrier`] with the node's request timeout. Concurrent callers share one
-    /// barrier, so a call may take up to twice that timeout.
+    /// Works like [`Reader::barrier`], but concurrent callers share one barrier, with the longest of their timeouts.
+    /// Under load, a caller waits up to about 6 ms for its barrier to start.
     ///
     /// # Errors
     /// The errors of [`Reader::barrier`]; [`Error::Busy`] if 65,536 reads are already waiting.
+    pub async fn shared_barrier_as(&self, consistency: Consistency, timeout: Duration) -> Result<(), Error> {
+        match consistency {
+            Consistency::Linearizable => self.linearizable.pass(timeout).await,
+            Consistency::Lease => self.lease.pass(timeout).await,
+            Consistency::Stale => Ok(()),
+        }
+    }
+
+    /// Passes a linearizable [shared barrier](Reader::shared_barrier_as) with the node's request timeout.
+    ///
+    /// # Errors
+    /// The errors of [`Reader::shared_barrier_as`].
     pub async fn shared_barrier(&self) -> Result<(), Error> {
-        self.barrier.pass().await
+        self.linearizable.pass(self.backend.settings.request_timeout).await
     }
 
     /// Returns the current revision, which is zero for a blank store. A later read sees at least this revision.

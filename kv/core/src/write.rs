@@ -1,8 +1,7 @@
 //! Executes the writes of clients.
 //!
 //! ```text
-//!   requests of a connection ─▶ admission ─▶ batcher ─▶ permissions ─▶ the log ─▶ replies
-//!   single request ─▶ admission ─▶ permissions ─▶ under load: queue ─▶ the log ─▶ reply
+//!   a client's requests ─▶ admission ─▶ permissions ─▶ under load: queue ─▶ the log ─▶ replies
 //!   multi-version command ─▶ permissions ─▶ admission ─▶ queue ─▶ a session of the node ─▶ the log
 //! ```
 //!
@@ -19,7 +18,7 @@ mod node_session;
 mod queue;
 mod renewal;
 mod routing;
-mod single;
+mod sharing;
 #[cfg(test)]
 mod tests;
 mod waiter;
@@ -56,7 +55,7 @@ pub struct Writer {
     auth: Arc<Auth>,
     reader: Arc<Reader>,
     space: Arc<SpaceMonitor>,
-    /// The queue for single requests.
+    /// The queue that the clients of HTTP and of the native protocol share.
     queue: Arc<WriteQueue>,
     rejection_logged_at: Mutex<Option<Instant>>,
 }

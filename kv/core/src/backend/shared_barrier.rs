@@ -8,76 +8,77 @@ use std::time::Duration;
 
 use kv_api::protocol::Consistency;
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 use super::Backend;
 use crate::error::Error;
 use crate::limit::Limit;
+use crate::throttle::Throttle;
 
-const WAITING_MAX: usize = 65_536;
+/// The maximum number of reads that wait for a barrier, whether it has started or not.
+const READS_MAX: usize = 65_536;
 
-type Waiter = oneshot::Sender<Result<(), Error>>;
+struct Waiter {
+    timeout: Duration,
+    outcome: oneshot::Sender<Result<(), Error>>,
+}
 
 pub(crate) struct SharedBarrier {
     backend: Arc<Backend>,
-    timeout: Duration,
-    /// The reads that wait for the next barrier, or `None` while no task runs barriers.
-    waiting: Mutex<Option<Vec<Waiter>>>,
+    consistency: Consistency,
+    throttle: Throttle,
+    slots: Semaphore,
+    /// The reads that wait for the next barrier. While this list is not empty, one task is about to take it.
+    waiting: Mutex<Vec<Waiter>>,
 }
 
 impl SharedBarrier {
-    pub(crate) fn new(backend: Arc<Backend>, timeout: Duration) -> Arc<SharedBarrier> {
-        Arc::new(SharedBarrier { backend, timeout, waiting: Mutex::default() })
+    pub(crate) fn new(backend: Arc<Backend>, consistency: Consistency) -> Arc<SharedBarrier> {
+        let (throttle, slots) = (Throttle::new(1), Semaphore::new(READS_MAX));
+        Arc::new(SharedBarrier { backend, consistency, throttle, slots, waiting: Mutex::default() })
     }
 
-    /// Waits until this node has applied every write that was acknowledged before the call. Returns within two
-    /// timeouts.
-    pub(crate) async fn pass(self: &Arc<Self>) -> Result<(), Error> {
-        let (waiter, outcome) = oneshot::channel();
-        if self.join(waiter)? {
-            // The barrier has its own task, because the other reads need it even if this client leaves.
-            tokio::spawn(Task { shared: self.clone(), has_ended: false }.run());
-        }
-        outcome.await.unwrap_or_else(|_| Err(Error::stopping()))
-    }
-
-    /// Queues a read for the next barrier. Returns whether the caller must start the task that runs barriers.
-    fn join(&self, waiter: Waiter) -> Result<bool, Error> {
-        let mut state = self.waiting.lock();
-        let is_first = state.is_none();
-        let waiting = state.get_or_insert_default();
-        if waiting.len() == WAITING_MAX {
+    /// Waits until a following read has this barrier's consistency. A barrier has the longest timeout of its reads.
+    pub(crate) async fn pass(self: &Arc<Self>, timeout: Duration) -> Result<(), Error> {
+        let Ok(_slot) = self.slots.try_acquire() else {
             Limit::Reads.report();
             return Err(Error::Busy("too many reads wait for a quorum; retry later"));
+        };
+        let (outcome, passed) = oneshot::channel();
+        let is_first = {
+            let mut waiting = self.waiting.lock();
+            waiting.push(Waiter { timeout, outcome });
+            waiting.len() == 1
+        };
+        if is_first {
+            // The barrier has its own task, because the other reads need it even if this client leaves.
+            tokio::spawn(Task { shared: self.clone(), has_started: false }.run());
         }
-        waiting.push(waiter);
-        Ok(is_first)
+        passed.await.unwrap_or_else(|_| Err(Error::stopping()))
+    }
+
+    fn take_waiting(&self) -> Vec<Waiter> {
+        std::mem::take(&mut *self.waiting.lock())
     }
 }
 
-/// Runs barriers until no read waits.
+/// Runs one barrier.
 struct Task {
     shared: Arc<SharedBarrier>,
-    has_ended: bool,
+    has_started: bool,
 }
 
 impl Task {
     async fn run(mut self) {
-        while let Some(waiting) = self.take_waiting() {
-            let outcome = self.shared.backend.barrier(Consistency::Linearizable, self.shared.timeout).await;
-            for waiter in waiting {
-                // The client may be gone.
-                let _ = waiter.send(outcome.clone());
-            }
+        let _started = self.shared.throttle.start().await;
+        self.has_started = true;
+        let waiting = self.shared.take_waiting();
+        let Some(timeout) = waiting.iter().map(|waiter| waiter.timeout).max() else { return };
+        let outcome = self.shared.backend.barrier(self.shared.consistency, timeout).await;
+        for waiter in waiting {
+            // The client may be gone.
+            let _ = waiter.outcome.send(outcome.clone());
         }
-    }
-
-    fn take_waiting(&mut self) -> Option<Vec<Waiter>> {
-        let mut state = self.shared.waiting.lock();
-        let waiting = state.take().filter(|waiting| !waiting.is_empty());
-        self.has_ended = waiting.is_none();
-        *state = waiting.is_some().then(Vec::new);
-        waiting
     }
 }
 
@@ -85,8 +86,8 @@ impl Drop for Task {
     /// Fails the waiting reads if the task is cancelled, so that the next read starts a new task. This happens when one
     /// front end's runtime stops before the others.
     fn drop(&mut self) {
-        if !self.has_ended {
-            self.shared.waiting.lock().take();
+        if !self.has_started {
+            self.shared.take_waiting();
         }
     }
 }
@@ -107,13 +108,26 @@ mod tests {
         let log = FakeLog::alone();
         let service = log.service();
         let reads = || try_join_all((0..10).map(|_| service.read().shared_barrier()));
-        *log.barrier_delay.lock() = Duration::from_secs(2);
+        *log.barrier_delay.lock() = Duration::from_millis(3);
         let late_reads = async {
-            tokio::time::sleep(Duration::from_secs(1)).await;
+            tokio::time::sleep(Duration::from_millis(1)).await;
             reads().await
         };
         tokio::try_join!(reads(), late_reads).unwrap();
         assert_eq!(log.barriers.load(Ordering::Relaxed), 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_barrier_does_not_delay_a_later_read() {
+        let (log, began) = (FakeLog::alone(), tokio::time::Instant::now());
+        let service = log.service();
+        *log.barrier_delay.lock() = Duration::from_secs(2);
+        let late_read = async {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            service.read().shared_barrier().await
+        };
+        tokio::try_join!(service.read().shared_barrier(), late_read).unwrap();
+        assert_eq!((log.barriers.load(Ordering::Relaxed), began.elapsed()), (2, Duration::from_secs(3)));
     }
 
     #[test]

@@ -10,7 +10,7 @@
 //! | | [once](WriteQueue::proposing_once) | [with retries](WriteQueue::with_retries) |
 //! | --- | --- | --- |
 //! | an entry gets no reply | the outcome is unknown | it is repeated in a [session](super::node_session) |
-//! | no permit is free | the writes wait for [`WAIT_MAX`] at most | the writes wait, because sessions are limited |
+//! | no permit is free | the writes wait [briefly](crate::throttle) | the writes wait, because sessions are limited |
 //! | the deadline of an entry | its earliest, so the deadlines must be close | its latest |
 
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use futures_util::future::join_all;
 use kv_api::{Batch, Quantity, Reply, SessionLimit};
 use kv_machine::AuthState;
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::node_session::NodeSession;
@@ -28,21 +28,20 @@ use super::waiter::{Response, Waiter};
 use super::{Admitted, Batcher, WriteBatch, Writer};
 use crate::error::{Error, Unknown};
 use crate::memory::Reservation;
+use crate::throttle::{Started, Throttle};
 
 /// The number of proposals in progress at which further writes wait.
 const PERMITS: usize = 2;
 /// The same number for a queue with retries, in which each proposal has a session.
 const SESSIONS_MAX: usize = 4;
-/// The maximum time that writes wait for a permit, so that a slow or lost entry does not hold up later writes.
-const WAIT_MAX: Duration = Duration::from_millis(5);
 /// The maximum difference between the deadlines in an entry that is proposed once.
 const DEADLINE_SPREAD_MAX: Duration = Duration::from_millis(10);
 
 /// The writes that wait for a shared entry.
 pub(super) struct WriteQueue {
-    permits: Semaphore,
+    throttle: Throttle,
     /// While this list is not empty, one task is about to take it. Its length is bounded by the memory that the writes
-    /// have reserved, or by [`WAIT_MAX`] and the front end's limit on requests in progress.
+    /// have reserved, or by the short wait and the front end's limit on requests in progress.
     waiting: Mutex<Vec<(Admitted, Waiter)>>,
     /// The sessions that have no batch, or `None` if the queue proposes each entry once.
     idle_sessions: Option<Mutex<Vec<NodeSession>>>,
@@ -51,18 +50,18 @@ pub(super) struct WriteQueue {
 impl WriteQueue {
     /// Creates a queue that never repeats an entry.
     pub(super) fn proposing_once() -> Arc<WriteQueue> {
-        Arc::new(WriteQueue { permits: Semaphore::new(PERMITS), waiting: Mutex::default(), idle_sessions: None })
+        Arc::new(WriteQueue { throttle: Throttle::new(PERMITS), waiting: Mutex::default(), idle_sessions: None })
     }
 
     /// Creates a queue that repeats an entry without a reply, and still executes each write at most once.
     pub(super) fn with_retries() -> Arc<WriteQueue> {
-        let (permits, idle_sessions) = (Semaphore::new(SESSIONS_MAX), Some(Mutex::default()));
-        Arc::new(WriteQueue { permits, waiting: Mutex::default(), idle_sessions })
+        let (throttle, idle_sessions) = (Throttle::new(SESSIONS_MAX), Some(Mutex::default()));
+        Arc::new(WriteQueue { throttle, waiting: Mutex::default(), idle_sessions })
     }
 
-    /// Returns a permit for an entry that the caller proposes itself, if a permit is free.
-    pub(super) fn try_permit(&self) -> Option<SemaphorePermit<'_>> {
-        self.permits.try_acquire().ok()
+    /// Returns a permit for an entry that the caller proposes itself, if the queue is idle.
+    pub(super) fn try_permit(&self) -> Option<Started<'_>> {
+        self.throttle.try_start()
     }
 
     /// Queues a write that `users` have authorized, and waits for its response. `memory` is released with the response.
@@ -90,17 +89,17 @@ impl WriteQueue {
     /// Waits for a permit, and then proposes all queued writes.
     async fn propose_waiting(self: Arc<Self>, writer: Arc<Writer>) {
         let Some(idle_sessions) = &self.idle_sessions else {
-            let _permit = tokio::time::timeout(WAIT_MAX, self.permits.acquire()).await;
+            let _started = self.throttle.start().await;
             let batches = self.take_batches(Some(DEADLINE_SPREAD_MAX));
             join_all(batches.into_iter().map(|batch| propose_once(&writer, still_wanted(batch)))).await;
             return;
         };
-        let mut first_permit = Some(self.permits.acquire().await);
+        let mut first_permit = Some(self.throttle.permits.acquire().await);
         // Yield, so that requests which have arrived meanwhile join the batch.
         tokio::task::yield_now().await;
         let mut proposals = Vec::new();
         for batch in self.take_batches(None) {
-            let (permit, permits, writer) = (first_permit.take(), &self.permits, &writer);
+            let (permit, permits, writer) = (first_permit.take(), &self.throttle.permits, &writer);
             proposals.push(async move {
                 let _permit = match permit {
                     Some(permit) => permit,

@@ -9,6 +9,7 @@ use kv_machine::AuthChange;
 use super::*;
 use crate::error::AuthError;
 use crate::testing::{FakeLog, Outcome, anonymous};
+use crate::throttle::WAIT_MAX;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -24,7 +25,7 @@ fn written(version: u64) -> Result<Reply, Error> {
 async fn under_load(log: &Arc<FakeLog>, commands: Vec<(Command, Duration)>) -> Vec<Result<Reply, Error>> {
     let (service, principal) = (log.service(), anonymous());
     let writer = service.write();
-    let _permits = writer.queue.permits.try_acquire_many(PERMITS as u32).unwrap();
+    let _permits = writer.queue.throttle.permits.try_acquire_many(PERMITS as u32).unwrap();
     join_all(commands.into_iter().map(|(command, timeout)| writer.execute(&principal, command.into(), timeout))).await
 }
 
@@ -41,6 +42,23 @@ async fn concurrent_writes_share_an_entry_and_get_their_own_replies() {
     let replies = under_load(&log, vec![put(Expect::Any), put(Expect::Version(7)), put(Expect::Any)]).await;
     assert_eq!(replies, [written(1), Ok(Reply::Mismatch { version: 1, mod_revision: 1 }), written(2)]);
     assert_eq!(*log.batches.lock(), [3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn groups_of_writes_share_an_entry_and_only_the_unexecuted_write_is_proposed_again() {
+    let log = FakeLog::alone();
+    let (service, principal) = (log.service(), anonymous());
+    let writer = service.write();
+    let _permits = writer.queue.throttle.permits.try_acquire_many(PERMITS as u32).unwrap();
+    let mut replies = [7, 8, 9, 10].map(|version| written(version).unwrap());
+    replies[2] = Reply::SessionFull { limit: SessionLimit::Entry };
+    *log.reply.lock() = Some(Replies { replies: replies.to_vec() }.encode().unwrap());
+    let write = writer.admit(&principal, put(Expect::Any).0.into()).await.unwrap();
+    let group = || writer.execute_all(&principal, vec![write.clone(); 2], TIMEOUT);
+    let (first, second) = tokio::join!(group(), group());
+    assert_eq!(first, [written(7), written(8)]);
+    assert!(matches!(second[0], Ok(Reply::Written { version: ..7, .. })) && second[1] == written(10), "{second:?}");
+    assert_eq!(*log.batches.lock(), [4, 1]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,0 +1,75 @@
+//! Decides how long requests wait for each other, so that they can share an entry or a read barrier.
+//!
+//! A batch starts at once while few batches are in progress. Otherwise it waits for one of them to finish, and collects
+//! requests meanwhile. But it never starts later than [`WAIT_MAX`] after the previous batch. So a slow or lost batch
+//! does not hold up later requests, and over a long round trip a light load does not wait at all.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Instant, timeout_at};
+
+/// The maximum time between the starts of two batches while requests wait.
+pub(crate) const WAIT_MAX: Duration = Duration::from_millis(5);
+
+pub(crate) struct Throttle {
+    /// One permit for each batch that may be in progress before further batches wait.
+    pub(crate) permits: Semaphore,
+    permits_max: usize,
+    last_start: Mutex<Instant>,
+}
+
+/// A batch in progress. Drop it when the batch has finished.
+pub(crate) struct Started<'a> {
+    _permit: Option<SemaphorePermit<'a>>,
+}
+
+impl Throttle {
+    pub(crate) fn new(permits: usize) -> Throttle {
+        Throttle { permits: Semaphore::new(permits), permits_max: permits, last_start: Mutex::new(Instant::now()) }
+    }
+
+    /// Starts a batch if no other batch holds a permit. Otherwise more requests are likely to follow, and a single
+    /// request should not take the next permit from them.
+    pub(crate) fn try_start(&self) -> Option<Started<'_>> {
+        if self.permits.available_permits() < self.permits_max {
+            return None;
+        }
+        self.permits.try_acquire().ok().map(|permit| self.started(Some(permit)))
+    }
+
+    /// Waits until a batch may start.
+    pub(crate) async fn start(&self) -> Started<'_> {
+        let due = *self.last_start.lock() + WAIT_MAX;
+        let permit = match self.permits.try_acquire() {
+            Ok(permit) => Some(permit),
+            // Even a timer that is due waits for the next millisecond.
+            Err(_) if due <= Instant::now() => None,
+            Err(_) => timeout_at(due, self.permits.acquire()).await.ok().and_then(Result::ok),
+        };
+        self.started(permit)
+    }
+
+    fn started<'a>(&self, permit: Option<SemaphorePermit<'a>>) -> Started<'a> {
+        *self.last_start.lock() = Instant::now();
+        Started { _permit: permit }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn without_a_permit_a_batch_waits_only_if_another_has_just_started() {
+        let throttle = Throttle::new(1);
+        let (began, _slow) = (Instant::now(), throttle.try_start());
+        assert!(throttle.try_start().is_none());
+        throttle.start().await;
+        assert_eq!(began.elapsed(), WAIT_MAX);
+        tokio::time::sleep(WAIT_MAX).await;
+        throttle.start().await;
+        assert_eq!(began.elapsed(), 2 * WAIT_MAX);
+    }
+}
