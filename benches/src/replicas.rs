@@ -189,7 +189,6 @@ fn transport_config(node: NodeId, members: &Membership, engine: EngineName) -> R
         listen: address,
         advertise: None,
         service_address: None,
-        client_alpn: None,
         tls: dev_certs::node_tls(node, None)?,
         limits: TransportLimits::default(),
         timing: LinkTiming::default(),

@@ -37,12 +37,7 @@ pub(crate) fn builder(config: &NodeConfig, engine: EngineFactory, certificates: 
 }
 
 fn transport_limits(config: &NodeConfig) -> TransportLimits {
-    let defaults = TransportLimits::default();
-    let clients_per_address_max = config.connections_per_address.unwrap_or(defaults.clients_per_address_max);
-    defaults.with(|limits| {
-        limits.replication_streams = config.replication_streams;
-        limits.clients_per_address_max = clients_per_address_max;
-    })
+    TransportLimits::default().with(|limits| limits.replication_streams = config.replication_streams)
 }
 
 /// Returns the text with which the node responds to requests until it belongs to a cluster.

@@ -35,7 +35,7 @@ use processes::{Output, OutputSender, Process};
 
 /// How long a node may take to stop before it is killed.
 const STOP_GRACE: Duration = Duration::from_secs(10);
-/// The HTTP port of a node is this much higher than its QUIC port.
+/// The HTTP port of a node is this much higher than its peer port.
 const HTTP_OFFSET: u16 = 1000;
 const BASE_PORT_DEFAULT: u16 = 7000;
 /// The maximum number of lines queued for a slow terminal. When the queue is full, the nodes' output pipes fill up.
@@ -58,7 +58,7 @@ pub(crate) struct ClusterArgs {
     /// The directory for all nodes' data [default: ./quorate-cluster, in a folder for this engine and size]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Node i of a new cluster listens for QUIC on this port plus i, and for HTTP 1000 higher
+    /// Node i of a new cluster listens for peers on this port plus i, and for HTTP 1000 higher
     #[arg(
         long,
         value_name = "PORT",
@@ -66,7 +66,7 @@ pub(crate) struct ClusterArgs {
         value_parser = clap::value_parser!(u16).range(1..=64_000)
     )]
     base_port: u16,
-    /// Do not serve etcd's API. Otherwise a node serves it 60 above its HTTP port, or the node with QUIC port 7001 on 2379
+    /// Do not serve etcd's API. Otherwise a node serves it 60 above its HTTP port, or the node with peer port 7001 on 2379
     #[arg(long)]
     no_etcd: bool,
     /// Connect the nodes through a relay that can delay, drop and cut (see 'kv-service relay')

@@ -39,6 +39,14 @@ pub enum ServiceError {
         /// The operating system's error.
         source: io::Error,
     },
+    /// The TCP port of the native protocol cannot be bound.
+    #[error("cannot serve Rust clients on TCP {address}: {source}; free that port, or choose another with --listen")]
+    NativeListen {
+        /// The address that `--listen` selects.
+        address: SocketAddr,
+        /// The operating system's error.
+        source: io::Error,
+    },
     /// The port of etcd's API cannot be bound.
     #[error("cannot serve etcd's API on {address}: {source}; free that port, or choose another with --etcd")]
     EtcdListen {

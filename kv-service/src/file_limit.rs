@@ -2,18 +2,21 @@
 //! its own files, and the node would stop.
 //!
 //! ```text
-//!   soft limit ─ raised to the hard limit ─▶ store │ sockets and other files │ the rest: HTTP connections
+//!   soft limit ─ raised to the hard limit ─▶ store │ sockets and other files │ the rest: clients' connections
 //! ```
 //!
-//! Peers and Rust clients need no descriptors of their own, because they share one UDP socket.
+//! Peers need no descriptors of their own, because they share one UDP socket.
 
+use kv_core::listener::{HTTP_CONNECTIONS_MAX, threads_per_port};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::error::ServiceError;
 use crate::store;
 
-/// The files reserved for logs, sockets, snapshots being sent or received, and the runtime.
-const OTHER_FILES: u64 = 128;
+/// The files reserved for logs, sockets, snapshots being sent or received, and the main runtimes.
+const OTHER_FILES: u64 = 112;
+/// The files of one thread of the native port and one thread of etcd's port.
+const THREAD_FILES: u64 = 8;
 /// The minimum limit with which a node starts.
 const FILES_MIN: u64 = 256;
 
@@ -34,9 +37,20 @@ pub(crate) fn raise() -> Result<(), ServiceError> {
     }
 }
 
+/// Returns how many connections to the HTTP port and etcd's port may be open: at most half of all connections.
+pub(crate) fn http_connections_max() -> usize {
+    (connections_max() / 2).min(HTTP_CONNECTIONS_MAX)
+}
+
+/// Returns how many files are left for the connections of the native protocol.
+pub(crate) fn native_connections_max() -> usize {
+    connections_max() - http_connections_max()
+}
+
 /// Returns how many connections may be open, so that enough files are left for everything else.
-pub(crate) fn connections_max() -> usize {
-    let left = files_max().saturating_sub(store::open_files_max() + OTHER_FILES);
+fn connections_max() -> usize {
+    let reserved = store::open_files_max() + OTHER_FILES + THREAD_FILES * threads_per_port() as u64;
+    let left = files_max().saturating_sub(reserved);
     usize::try_from(left).unwrap_or(usize::MAX).max(1)
 }
 

@@ -3,11 +3,11 @@
 //! ```text
 //!   store ─┬─ log, snapshots ──────────▶ replica ◀── transport ◀── certificates
 //!          └─ tables ─▶ state machine ──────┘ │
-//!                └────▶ reader ──▶ service ◀──┘ ◀── HTTP, QUIC, etcd's API
+//!                └────▶ reader ──▶ service ◀──┘ ◀── HTTP, the native protocol, etcd's API
 //! ```
 //!
-//! Everything but HTTP, gRPC, watches and the disks runs on the thread that calls [`run`]: see
-//! [`HttpThreads`](kv_server::http::HttpThreads).
+//! The engine and the connections to peers run on the thread that calls [`run`]. Each port for clients has its own
+//! threads, and so have the disks.
 //!
 //! The startup order is: bind the ports, open the store, bootstrap or join a cluster, start the engine, serve clients.
 //! Until the last step, the node is live, and HTTP requests get a 503 that says what the node does or waits for. A
@@ -54,7 +54,7 @@ pub(crate) async fn run(mut config: NodeConfig) -> Result<(), ServiceError> {
 
 async fn run_on<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
     let hang_ups = kv_cli::stop::hang_ups()?;
-    let (mut ports, certificates) = Ports::bind(&config).await?;
+    let (ports, certificates) = Ports::bind(&config).await?;
     // These tasks are aborted when this function returns.
     let mut background = JoinSet::new();
     background.spawn(crate::certificates::reload_on(hang_ups, certificates.clone(), config.tls_dir.clone()));
@@ -75,7 +75,6 @@ async fn run_on<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
         return Ok(());
     }
 
-    let connections = transport.clients();
     let http_address = config.advertised_http(ports.http_address().port());
     let progress = watch::Sender::new(OPENING.to_owned());
     let starting = async { service::start(&config, ready, &store, &transport, certificates, http_address, &progress) };
@@ -91,7 +90,7 @@ async fn run_on<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
     let mut outcome = Ok(());
     let stopping = async { outcome = until_stopped(&node, service.failure().subscribe(), &mut stop).await };
     tokio::select! {
-        () = ports.serve(service.clone(), connections, stopping) => {}
+        () = ports.serve(service.clone(), stopping) => {}
         () = service.run(wants_vote, etcd_url) => {}
         () = users::watch(&service, store.clone(), &transport) => {}
     }
@@ -122,7 +121,9 @@ async fn find_cluster<S: NodeStore>(
     let store = Arc::new(store?);
     let ident = store.ident();
     let builder = bootstrap::builder(config, engines::factory(ident.owner.engine)?, certificates)
-        .accept_clients(kv_api::wire::ALPN, config.advertised_http(ports.http_address().port()));
+        // With port 0, this is the port that TCP has got.
+        .listen(ports.native_address().to_string())
+        .service_address(config.advertised_http(ports.http_address().port()));
     let listening = builder.bind(store.clone()).await?;
     let transport = listening.transport().clone();
     background.spawn(certificates.clone().update_transport(transport.clone()));

@@ -75,7 +75,7 @@ pub(crate) struct Settings {
     #[arg(long, env = "QUORATE_WRITE_QUORUM", value_name = "VOTERS", help_heading = CLUSTER)]
     pub(crate) write_quorum: Option<u64>,
 
-    /// The address for peers (QUIC) [default: 127.0.0.1, port 7000 + id]
+    /// The address for peers (UDP) and for the Rust client (TCP) [default: 127.0.0.1, port 7000 + id]
     #[arg(long, env = "QUORATE_LISTEN", value_name = "HOST:PORT", help_heading = ADDRESSES)]
     pub(crate) listen: Option<String>,
     /// The address for clients (HTTP) [default: 127.0.0.1, port 8000 + id]

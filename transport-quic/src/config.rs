@@ -43,8 +43,6 @@ pub struct TransportConfig {
     /// [`SERVICE_ADDRESS_BYTES_MAX`](crate::SERVICE_ADDRESS_BYTES_MAX) bytes. The transport only passes it on to the
     /// peers: see [`QuicTransport::service_address`](crate::QuicTransport::service_address).
     pub service_address: Option<String>,
-    /// The ALPN protocol of the service's clients, which use the same port. With `None`, no clients are accepted.
-    pub client_alpn: Option<&'static [u8]>,
     /// This node's certificate and key, and the authorities that it trusts.
     pub tls: NodeTls,
     /// The bounds on messages, queues and connections.
@@ -56,7 +54,7 @@ pub struct TransportConfig {
 /// The maximum of [`TransportLimits::replication_streams`]. Every node accepts this many, however many it uses itself.
 pub const REPLICATION_STREAMS_MAX: usize = 16;
 
-/// The bounds on a transport's messages, queues, flow-control windows and clients.
+/// The bounds on a transport's messages, queues and flow-control windows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TransportLimits {
@@ -75,14 +73,6 @@ pub struct TransportLimits {
     pub replication_streams: usize,
     /// The flow-control window of a stream. It should exceed the bandwidth-delay product.
     pub stream_window_bytes: u32,
-    /// The maximum number of client connections. At the limit, addresses get equal shares. Peers are not counted.
-    pub clients_max: usize,
-    /// The maximum number of client connections from one IP address. Further connections are closed.
-    pub clients_per_address_max: usize,
-    /// The maximum number of concurrent bidirectional streams on one client connection.
-    pub client_streams_max: u32,
-    /// The limit of unread data from a client over all its streams, and of unacknowledged data to it.
-    pub client_window_bytes: u32,
     /// The requested size of the kernel's socket buffers. Small buffers lose packets under load.
     pub socket_buffer_bytes: usize,
 }
@@ -96,10 +86,6 @@ impl Default for TransportLimits {
             inbox_bytes_max: 16 << 20,
             replication_streams: 1,
             stream_window_bytes: 8 << 20,
-            clients_max: 1024,
-            clients_per_address_max: 512,
-            client_streams_max: 64,
-            client_window_bytes: 2 << 20,
             socket_buffer_bytes: 4 << 20,
         }
     }

@@ -24,7 +24,7 @@ pub struct TransportCounts {
     pub lanes: [LaneCounts; Lane::ALL.len()],
     /// The UDP traffic of all connections to and from peers, including closed connections.
     pub wire: WireCounts,
-    /// The number of incoming connections that were refused or evicted at a limit on connections.
+    /// The number of incoming connections that were refused at a limit on connections.
     pub limited_connections: u64,
 }
 

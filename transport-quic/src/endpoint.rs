@@ -47,7 +47,6 @@ const STREAMS_MAX: u32 = (Lane::ALL.len() - 1 + REPLICATION_STREAMS_MAX) as u32;
 pub(crate) async fn open(
     listen: &str,
     tls: &NodeTls,
-    client_alpn: Option<&[u8]>,
     limits: &TransportLimits,
     timing: &LinkTiming,
 ) -> Result<(Endpoint, ClientConfig), TransportError> {
@@ -56,7 +55,7 @@ pub(crate) async fn open(
         io::ErrorKind::AddrInUse => TransportError::AddressInUse { address: listen.to_owned() },
         _ => TransportError::Bind { address: listen.to_owned(), source },
     };
-    let (server, client) = configs(tls, client_alpn, limits, timing)?;
+    let (server, client) = configs(tls, limits, timing)?;
     let socket = open_socket(address, limits.socket_buffer_bytes).map_err(bind_error)?;
     let endpoint = Endpoint::new(endpoint_config(), Some(server), socket, Arc::new(QuicRuntime));
     let endpoint = endpoint.map_err(bind_error)?;
@@ -76,15 +75,14 @@ pub(crate) fn endpoint_config() -> EndpointConfig {
 /// Returns the configurations for incoming and for outgoing connections.
 pub(crate) fn configs(
     tls: &NodeTls,
-    client_alpn: Option<&[u8]>,
     limits: &TransportLimits,
     timing: &LinkTiming,
 ) -> Result<(ServerConfig, ClientConfig), TransportError> {
     let mut accepting = transport_config(limits, timing);
     // The other side is known only after the handshake. So every connection starts with a small window, which
-    // [`apply_peer_limits`] or the service enlarges.
-    accepting.receive_window(VarInt::from_u32(limits.client_window_bytes.min(HELLO_WINDOW_BYTES)));
-    let mut server = ServerConfig::with_crypto(Arc::new(tls.server_config(client_alpn)?));
+    // [`apply_peer_limits`] enlarges.
+    accepting.receive_window(VarInt::from_u32(HELLO_WINDOW_BYTES));
+    let mut server = ServerConfig::with_crypto(Arc::new(tls.server_config()?));
     server.transport_config(Arc::new(accepting)).max_incoming(BACKLOG);
     let mut client = ClientConfig::new(Arc::new(tls.client_config()?));
     client.transport_config(Arc::new(transport_config(limits, timing)));
@@ -119,13 +117,6 @@ fn lanes_window(limits: &TransportLimits) -> VarInt {
 /// Applies a peer's limits to an accepted connection.
 pub(crate) fn apply_peer_limits(connection: &Connection, limits: &TransportLimits) {
     connection.set_receive_window(lanes_window(limits));
-}
-
-/// Applies a client's limits to an accepted connection.
-pub(crate) fn apply_client_limits(connection: &Connection, limits: &TransportLimits) {
-    connection.set_send_window(u64::from(limits.client_window_bytes));
-    connection.set_max_concurrent_uni_streams(VarInt::from_u32(0));
-    connection.set_max_concurrent_bi_streams(VarInt::from_u32(limits.client_streams_max));
 }
 
 fn transport_config(limits: &TransportLimits, timing: &LinkTiming) -> TransportConfig {

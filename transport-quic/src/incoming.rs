@@ -1,9 +1,4 @@
 //! Accepts connections, authenticates them, and reads the lanes of peers.
-//!
-//! ```text
-//!   TLS ─┬─ peer ALPN ───▶ hello ──▶ lanes ──▶ inbox
-//!        └─ client ALPN ─▶ certificate ──▶ ClientConnections, for the service
-//! ```
 
 use std::sync::Arc;
 
@@ -17,7 +12,6 @@ use tracing::debug;
 
 use crate::address_limit::AddressLimit;
 use crate::cert_name::{CertificateName, CertificateRole};
-use crate::clients;
 use crate::endpoint;
 use crate::frame::{FrameError, FrameReader};
 use crate::handshake;
@@ -33,8 +27,7 @@ const CONNECTIONS_MAX: usize = 1024;
 /// The same limit for one IP address, so that its unfinished handshakes do not keep peers out.
 const CONNECTIONS_PER_ADDRESS_MAX: usize = 256;
 /// With this many connections, a sender must first validate its address (RFC 9000 §8.1.2), which costs one round trip.
-/// Established peers count too, but each has only one incoming connection, so they stay far below this number. Accepted
-/// clients do not count.
+/// Established peers count too, but each has only one incoming connection, so they stay far below this number.
 const UNVALIDATED_MAX: usize = 128;
 /// The maximum number of chunks that are read from a stream at once.
 const CHUNKS: usize = 64;
@@ -42,8 +35,7 @@ const CHUNKS: usize = 64;
 /// Accepts connections until the endpoint is closed. Dropping the future closes all of them.
 pub(crate) async fn accept(context: SharedContext) {
     let mut connections = JoinSet::new();
-    // There is no total limit here, because no peer may be evicted.
-    let limit = AddressLimit::new(usize::MAX, CONNECTIONS_PER_ADDRESS_MAX);
+    let limit = AddressLimit::new(CONNECTIONS_PER_ADDRESS_MAX);
     loop {
         tokio::select! {
             incoming = context.endpoint.accept() => match incoming {
@@ -51,15 +43,15 @@ pub(crate) async fn accept(context: SharedContext) {
                     // Fails only for a validated address.
                     let _ = incoming.retry();
                 }
-                Some(incoming) if connections.len() < CONNECTIONS_MAX => match limit.add(incoming.remote_address().ip(), ()) {
-                    Ok((permit, _)) => {
+                Some(incoming) if connections.len() < CONNECTIONS_MAX => match limit.add(incoming.remote_address().ip()) {
+                    Some(permit) => {
                         let context = context.clone();
                         connections.spawn(async move {
                             serve(context, incoming).await;
                             drop(permit);
                         });
                     }
-                    Err(_) => refuse(&context, incoming),
+                    None => refuse(&context, incoming),
                 },
                 Some(incoming) => refuse(&context, incoming),
                 None => return,
@@ -82,20 +74,11 @@ async fn serve(context: SharedContext, incoming: Incoming) {
         Ok(Err(error)) => return record_failure(&context, None, &error),
         Err(_) => return debug!(%from, "handshake timed out"),
     };
-    let has_certificate = connection.peer_identity().is_some();
-    if !clients::is_client(&connection) {
-        if !has_certificate {
-            return connection.close(CLOSE_DONE, b"a peer needs a node certificate");
-        }
-        endpoint::apply_peer_limits(&connection, &context.limits);
-        return serve_peer(&context, connection).await;
+    if connection.peer_identity().is_none() {
+        return connection.close(CLOSE_DONE, b"a peer needs a node certificate");
     }
-    let certificate = has_certificate.then(|| certificate_of(&connection));
-    let accepted =
-        context.clients.accept(&context.cluster_name, &context.limits, &context.counters, &connection, certificate);
-    if let Err(reason) = accepted {
-        debug!(%from, %reason, "client not accepted");
-    }
+    endpoint::apply_peer_limits(&connection, &context.limits);
+    serve_peer(&context, connection).await;
 }
 
 async fn serve_peer(context: &SharedContext, connection: Connection) {

@@ -19,7 +19,6 @@
 //!     listen: "127.0.0.1:7001".to_owned(),
 //!     advertise: None,
 //!     service_address: None,
-//!     client_alpn: None,
 //!     tls: dev_certs::node_tls(NodeId(1), None)?,
 //!     limits: TransportLimits::default(),
 //!     timing: LinkTiming::default(),
@@ -44,9 +43,6 @@
 //! ([`HandshakeRejection`]). Until a node belongs to a cluster it exchanges no messages. The founders learn each
 //! other's stores from the hellos ([`QuicTransport::founders`]).
 //!
-//! Clients of the service use the same port with another ALPN protocol. This crate checks their certificates, if
-//! they have any, and passes their connections to the service ([`QuicTransport::clients`]).
-//!
 //! A failure of a peer is never an error of the transport: messages are lost, and [`QuicTransport::rejections`] reports
 //! known reasons.
 
@@ -58,7 +54,6 @@ mod address_limit;
 mod ca;
 mod cert_info;
 mod cert_name;
-mod clients;
 mod cluster_version;
 mod config;
 mod counters;
@@ -91,7 +86,6 @@ mod tests;
 pub use ca::{Authority, CA_VALID_DAYS};
 pub use cert_info::CertificateInfo;
 pub use cert_name::{CertificateName, CertificateNameError, CertificateRole};
-pub use clients::{ClientCloseCode, ClientConnection, ClientConnections};
 pub use cluster_version::CLUSTER_VERSION;
 pub use config::{LinkTiming, REPLICATION_STREAMS_MAX, TransportConfig, TransportLimits};
 pub use counters::{LaneCounts, TransportCounts, WireCounts};
@@ -100,8 +94,6 @@ pub use frame::PROTOCOL_VERSION;
 pub use handshake_rejection::HandshakeRejection;
 pub use hello::SERVICE_ADDRESS_BYTES_MAX;
 pub use peers::context::Founder;
-/// The streams of a client's connection, and their errors.
-pub use quinn::{ReadError, RecvStream, SendStream, WriteError};
 pub use rejections::{Rejection, RejectionCause};
 pub use signature::NodeSignature;
 pub use tls::{NodePem, NodeTls};

@@ -30,7 +30,7 @@ use crate::cert_info::{CertificateInfo, expires_unix_s};
 use crate::cert_name::CertificateName;
 use crate::error::TransportError;
 
-/// The ALPN protocol of peers. Clients of the service use a different protocol.
+/// The ALPN protocol of peers.
 pub(crate) const PEER_ALPN: &[u8] = b"quorate-peer/1";
 pub(crate) const CA_FILE: &str = "ca.pem";
 pub(crate) const NODE_FILE: &str = "node.pem";
@@ -151,10 +151,9 @@ impl NodeTls {
         QuicClientConfig::try_from(config).map_err(|error| rustls::Error::General(error.to_string()).into())
     }
 
-    /// Returns the configuration for incoming connections from peers, and from clients if `client_alpn` is given.
-    pub(crate) fn server_config(&self, client_alpn: Option<&[u8]>) -> Result<QuicServerConfig, TransportError> {
-        let protocols: Vec<&[u8]> = [PEER_ALPN].into_iter().chain(client_alpn).collect();
-        let config = self.acceptor_config(&protocols)?;
+    /// Returns the configuration for incoming connections from peers.
+    pub(crate) fn server_config(&self) -> Result<QuicServerConfig, TransportError> {
+        let config = self.acceptor_config(&[PEER_ALPN])?;
         QuicServerConfig::try_from(config).map_err(|error| rustls::Error::General(error.to_string()).into())
     }
 

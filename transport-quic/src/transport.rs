@@ -15,7 +15,6 @@ use tokio::time::timeout;
 use tracing::info;
 
 use crate::cert_name::CertificateRole;
-use crate::clients::{ClientConnections, ClientListener};
 use crate::cluster_version::ClusterVersions;
 use crate::config::TransportConfig;
 use crate::counters::{Counters, TransportCounts};
@@ -91,7 +90,7 @@ impl QuicTransport {
         if let Some(found) = service_address.as_ref().map(String::len).filter(|len| *len > SERVICE_ADDRESS_BYTES_MAX) {
             return Err(TransportError::ServiceAddressTooLong { found, limit: SERVICE_ADDRESS_BYTES_MAX });
         }
-        let (endpoint, client) = endpoint::open(&config.listen, &tls, config.client_alpn, &limits, &timing).await?;
+        let (endpoint, client) = endpoint::open(&config.listen, &tls, &limits, &timing).await?;
         let bind_error = |source| TransportError::Bind { address: config.listen.clone(), source };
         let local = endpoint.local_addr().map_err(bind_error)?;
         let listen = if config.listen.ends_with(":0") { local.to_string() } else { config.listen };
@@ -105,10 +104,8 @@ impl QuicTransport {
         let context = Arc::new(Context {
             endpoint,
             client: RwLock::new(client),
-            client_alpn: config.client_alpn,
             cluster_name: tls.name().cluster().to_owned(),
             inbox: Inbox::new(limits.inbox_bytes_max),
-            clients: ClientListener::new(limits.clients_max, limits.clients_per_address_max),
             limits,
             timing,
             peers: RwLock::new(PeerTable::new(PeerPolicy::new(hello, config.bootstrap_addresses))),
@@ -131,16 +128,10 @@ impl QuicTransport {
     /// Fails if the key does not belong to the certificate. The earlier certificates then stay in use.
     pub fn set_tls(&self, tls: &NodeTls) -> Result<(), TransportError> {
         let context = &self.context;
-        let (server, client) = endpoint::configs(tls, context.client_alpn, &context.limits, &context.timing)?;
+        let (server, client) = endpoint::configs(tls, &context.limits, &context.timing)?;
         context.endpoint.set_server_config(Some(server));
         *context.client.write() = client;
         Ok(())
-    }
-
-    /// Returns the clients that connect from now on. A later call replaces the earlier receiver. Before the first call,
-    /// clients are rejected.
-    pub fn clients(&self) -> ClientConnections {
-        self.context.clients.open()
     }
 
     /// Returns the address that this node advertises to its peers.
@@ -250,7 +241,6 @@ impl QuicTransport {
 
     fn stop(&self) {
         self.context.inbox.close();
-        self.context.clients.close();
         self.acceptor.abort();
         self.context.peers.write().peers.clear();
         self.context.endpoint.close(CLOSE_DONE, b"closed");

@@ -13,10 +13,10 @@ use consensus_api::{EngineName, Era};
 
 use super::{ClusterArgs, HTTP_OFFSET};
 
-/// The default port of etcd's clients. Only the node whose QUIC port is [`FIRST_DEFAULT_PORT`] uses it.
+/// The default port of etcd's clients. Only the node whose peer port is [`FIRST_DEFAULT_PORT`] uses it.
 const ETCD_DEFAULT_PORT: u16 = 2379;
 const FIRST_DEFAULT_PORT: u16 = 7001;
-/// The distance from a node's QUIC port to its etcd port, unless the node uses [`ETCD_DEFAULT_PORT`]. With this
+/// The distance from a node's peer port to its etcd port, unless the node uses [`ETCD_DEFAULT_PORT`]. With this
 /// distance, clusters whose base ports are 100 apart share no port.
 const ETCD_OFFSET: u16 = HTTP_OFFSET + 60;
 
@@ -24,7 +24,7 @@ const ETCD_OFFSET: u16 = HTTP_OFFSET + 60;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct NodePlan {
     pub(super) id: u16,
-    /// The QUIC port, for peers and the Rust client.
+    /// The peer port, for peers and the Rust client.
     pub(super) port: u16,
     etcd_port: Option<u16>,
     /// The data directory, or `None` if the data is in memory.
@@ -104,7 +104,7 @@ impl Nodes {
     }
 }
 
-/// Returns the etcd port for the node with this QUIC port. Returns `None` with `--no-etcd`, or if no candidate port is
+/// Returns the etcd port for the node with this peer port. Returns `None` with `--no-etcd`, or if no candidate port is
 /// free; the node then runs without etcd's API.
 pub(super) fn etcd_port(cluster: &ClusterArgs, port: u16, is_free: impl Fn(u16) -> bool) -> Option<u16> {
     let candidates = [(port == FIRST_DEFAULT_PORT).then_some(ETCD_DEFAULT_PORT), port.checked_add(ETCD_OFFSET)];

@@ -23,7 +23,7 @@ pub(super) fn text(arguments: &ClusterArgs, nodes: &Nodes, pids: &[u32]) -> Stri
     for (node, pid) in nodes.nodes.iter().zip(pids) {
         let etcd = node.etcd().map(|address| format!("   etcd {address}")).unwrap_or_default();
         // Writing to memory cannot fail.
-        let _ = writeln!(text, "  node {}   HTTP {}   QUIC {}{etcd}   pid {pid}", node.id, node.http(), node.listen());
+        let _ = writeln!(text, "  node {}   HTTP {}   peers {}{etcd}   pid {pid}", node.id, node.http(), node.listen());
     }
     for missing in &nodes.missing {
         let _ = writeln!(text, "  not started: {missing}");
@@ -36,7 +36,7 @@ pub(super) fn text(arguments: &ClusterArgs, nodes: &Nodes, pids: &[u32]) -> Stri
     };
     text += &format!(
         "
-The command line and curl use the HTTP ports, the Rust client uses the QUIC ports:
+The command line and curl use the HTTP ports, the Rust client uses the peer ports:
 
 {export}  {program} put greeting hello
   {program} get greeting

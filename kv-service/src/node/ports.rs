@@ -12,10 +12,9 @@ use kv_core::Service;
 use kv_core::certificates::Certificates;
 use kv_core::listener::{Listener, ListenerConfig};
 use kv_server::http::{self, HttpThreads};
-use kv_server::quic;
+use kv_server::native;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
-use transport_quic::ClientConnections;
 
 use crate::config::NodeConfig;
 use crate::error::ServiceError;
@@ -27,6 +26,7 @@ const SILENCE_MAX: Duration = Duration::from_millis(500);
 pub(super) struct Ports {
     http: Arc<Listener>,
     etcd: Option<EtcdPort>,
+    native: Arc<Listener>,
     http_threads: HttpThreads,
 }
 
@@ -38,18 +38,27 @@ impl Ports {
             HttpThreads::start().map_err(ServiceError::io("cannot start the threads of the HTTP server"))?;
         let (address, per_address_max) = (config.http, config.connections_per_address);
         let binding =
-            Listener::bind(ListenerConfig { address, files_max: file_limit::connections_max(), per_address_max });
+            Listener::bind(ListenerConfig { address, files_max: file_limit::http_connections_max(), per_address_max });
         let bound = http_threads.handle().spawn(binding).await.unwrap_or_else(|panic| Err(panic.into()));
         let http = bound.map_err(|source| ServiceError::HttpListen { address, source })?;
         let certificates = certificates::load(config)?;
         let names = [&config.http_names[..], certificates.tls().hosts()].concat();
         let http = http.with_names(&names).with_tls(certificates.clone(), config.requires_https());
+        let (address, files_max) = (config.listen, file_limit::native_connections_max());
+        let bound = Listener::bind_native(ListenerConfig { address, files_max, per_address_max }, certificates.clone());
+        let native = Arc::new(bound.await.map_err(|source| ServiceError::NativeListen { address, source })?);
         let mut etcd = None;
         if let Some(address) = config.etcd {
             let bound = EtcdPort::bind(address, config.requires_tls_on(address), &http).await;
             etcd = Some(bound.map_err(|source| ServiceError::EtcdListen { address, source })?);
         }
-        Ok((Ports { http: Arc::new(http), etcd, http_threads }, certificates))
+        Ok((Ports { http: Arc::new(http), etcd, native, http_threads }, certificates))
+    }
+
+    /// Returns the address of the native protocol, with the actual port if port 0 was requested. The transport binds it
+    /// for UDP, so the address of a member is valid for peers and for clients.
+    pub(super) fn native_address(&self) -> SocketAddr {
+        self.native.local_addr()
     }
 
     pub(super) fn http_address(&self) -> SocketAddr {
@@ -97,17 +106,13 @@ impl Ports {
         outcome
     }
 
-    /// Serves all client APIs until `stop` completes, and then lets the requests in progress finish.
-    pub(super) async fn serve(
-        &mut self,
-        service: Arc<Service>,
-        connections: ClientConnections,
-        stop: impl Future<Output = ()>,
-    ) {
+    /// Serves all client APIs until `stop` completes, and then lets the requests in progress finish. All threads
+    /// outlive this call, because a thread of one port may run a batch for the clients of another port.
+    pub(super) async fn serve(&self, service: Arc<Service>, stop: impl Future<Output = ()>) {
         let (stopping, runtime) = (watch::Sender::new(false), self.http_threads.handle());
         let stopped = || is_set(stopping.subscribe()).boxed();
-        let quic = quic::serve(service.clone(), connections, runtime.clone(), stopped());
-        let etcd = OptionFuture::from(self.etcd.take().map(|etcd| etcd.spawn(service.clone(), stopped())));
+        let native = native::spawn(self.native.clone(), service.clone(), runtime.clone(), stopped());
+        let etcd = OptionFuture::from(self.etcd.as_ref().map(|etcd| etcd.spawn(service.clone(), stopped())));
         let (listener, router, http_stopped) = (self.http.clone(), http::router(service.clone()), stopped());
         let http = runtime.spawn(async move { http::serve(&listener, router, http_stopped).await });
         let stop = async {
@@ -117,7 +122,7 @@ impl Ports {
             stopping.send_replace(true);
         };
         // A server's task fails only by a panic, which has been logged.
-        let _ = tokio::join!(stop, http, quic, etcd);
+        let _ = tokio::join!(stop, http, native, etcd);
     }
 }
 

@@ -35,7 +35,7 @@ fn the_members_are_a_table_or_one_object() {
     let fake = Fake::start().with_learner(4, 5000);
     fake.cluster().pace = 0;
     fake.cluster().members.members[2].http = None;
-    let table = "node  http            quic            role     behind\n\
+    let table = "node  http            peer            role     behind\n\
                  1     127.0.0.1:8001  127.0.0.1:7001  leader   0\n\
                  2     127.0.0.1:8002  127.0.0.1:7002  voter    0\n\
                  3     -               127.0.0.1:7003  voter    unreachable\n\

@@ -13,7 +13,7 @@ async fn a_new_address_is_listed_only_if_another_member_reaches_it() {
     restart(&mut cluster, &format!("127.0.0.1:{}", free_port()));
     cluster.logged(2, "no member reaches this node").await;
     let members = cluster.http_client(&[1]).members().await.unwrap();
-    assert_eq!((members.version, &members.members[1].address), (0, &cluster.quic(2)));
+    assert_eq!((members.version, &members.members[1].address), (0, &cluster.address(2)));
 
     let name = format!("localhost:{}", cluster.nodes[&2].listen);
     restart(&mut cluster, &name);

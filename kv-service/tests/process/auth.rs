@@ -45,7 +45,7 @@ impl Cluster {
         ask(&self.http(id), "GET", path, &[("Authorization", &format!("Bearer {token}"))], "")
     }
 
-    /// A client over QUIC, with or without the development certificate, whose name is `local`.
+    /// A client over the native protocol, with or without the development certificate, whose name is `local`.
     async fn client_as(&self, credentials: Option<Credentials>, has_certificate: bool) -> Result<Client, ClientError> {
         let (all, only_ca) = (self.directory.path().join("state/quorate"), self.directory.path());
         std::fs::copy(all.join("ca.pem"), only_ca.join("ca.pem")).unwrap();

@@ -46,7 +46,7 @@ struct Column<'a> {
 
 impl Row {
     async fn new(access: &Access) -> Row {
-        let observer = access.quic().request_timeout(TIMEOUT).connect().await.unwrap();
+        let observer = access.native().request_timeout(TIMEOUT).connect().await.unwrap();
         Row { observer, failed_cells: RefCell::default() }
     }
 
@@ -174,7 +174,7 @@ const KEYS_WITHOUT_SPACE: [&str; 5] = ["same", "shorter", "longer", "deleted", "
 
 /// Checks what holds at every limit of space.
 async fn check_without_space(column: &Column<'_>) {
-    // This comes first: over QUIC the writes then wait for the client's session, and share a frame.
+    // This comes first: over the native protocol the writes then wait for the client's session, and share a frame.
     let claim = "a delete passes among rejected puts";
     column.check_among_rejected_puts(claim, "batched", Write::Delete, "new", NoSpace).await;
     column.check_write("a put of a new key is rejected", "new", put("v"), Err(NoSpace)).await;

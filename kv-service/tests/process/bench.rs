@@ -108,7 +108,7 @@ async fn a_pinned_native_load_stays_at_a_follower() {
     run(&mut cluster.kv_at(&[cluster.others(leader)[0], leader], &flags.split(' ').collect::<Vec<_>>())).ok();
     for (id, has_requests) in [(cluster.others(leader)[0], true), (leader, false)] {
         let metrics = cluster.fetch(id, "/metrics").await.unwrap();
-        let is_count = |line: &&str| line.starts_with("quorate_request_duration_seconds_count{interface=\"quic\"");
+        let is_count = |line: &&str| line.starts_with("quorate_request_duration_seconds_count{interface=\"native\"");
         assert_eq!(metrics.lines().filter(is_count).any(|line| !line.ends_with(" 0")), has_requests, "node {id}");
     }
 }

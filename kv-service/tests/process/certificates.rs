@@ -64,7 +64,7 @@ async fn the_authority_is_replaced_without_a_restart(engine: &'static str) {
     let admin = TlsFiles::in_dir(path(&cluster, "certs/admin"));
     let builder = Client::builder().endpoints([format!("127.0.0.1:{}", cluster.nodes[&1].listen)]);
     let builder = builder.tls(admin).request_timeout(TIMEOUT);
-    let early_quic = builder.clone().connect().await.unwrap();
+    let early_native = builder.clone().connect().await.unwrap();
     let early_https = https(&cluster, 1, "certs/admin");
     cert(&cluster, "client admin --ca certs/ca --dir old").ok();
     cert(&cluster, "ca --dir new-ca").ok();
@@ -107,7 +107,7 @@ async fn the_authority_is_replaced_without_a_restart(engine: &'static str) {
     // This ends the last connection that the early client may have.
     cluster.kill(1);
     cluster.run_all();
-    assert!(early_quic.get("k").await.unwrap().is_some());
+    assert!(early_native.get("k").await.unwrap().is_some());
 }
 
 async fn nodes_with_expired_certificates_meet_once_these_are_renewed(engine: &'static str) {

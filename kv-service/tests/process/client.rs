@@ -1,4 +1,4 @@
-//! The client library over QUIC, against real nodes.
+//! The client library over the native protocol, against real nodes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use kv_client::{Client, ClientError, Compare, Expect, KeyRange, Operation, Opera
 use crate::harness::{Cluster, QUICK_ELECTIONS, TIMEOUT};
 
 impl Cluster {
-    /// A client of these nodes over QUIC, with the nodes' development certificates.
+    /// A client of these nodes over the native protocol, with the nodes' development certificates.
     pub async fn client(&self, ids: &[u64]) -> Client {
         self.client_with_timeout(ids, TIMEOUT).await
     }

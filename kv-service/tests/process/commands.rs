@@ -80,13 +80,13 @@ with_each_engine!(
 #[tokio::test(flavor = "multi_thread")]
 async fn errors_name_the_cause_in_the_cluster() {
     let mut cluster = Cluster::start("raft", 3).await;
-    let quic = format!("127.0.0.1:{}", cluster.nodes[&1].listen);
-    let wrong_port = run(&mut cluster.kv(&["get", "a", "--endpoints", &quic]));
-    wrong_port.fails(1, &[&quic, "QUIC", "use its HTTP port"]);
+    let peers = format!("127.0.0.1:{}", cluster.nodes[&1].listen);
+    let wrong_port = run(&mut cluster.kv(&["get", "a", "--endpoints", &peers]));
+    wrong_port.fails(1, &[&peers, "for peers and the Rust client", "use its HTTP port"]);
     let tls = TlsFiles::in_dir(cluster.directory.path().join("state/quorate"));
     let client = Client::builder().endpoints([cluster.http(1)]).tls(tls).request_timeout(Duration::from_secs(5));
     let wrong_port = client.connect().await.unwrap_err().to_string();
-    assert!(wrong_port.contains(&cluster.http(1)) && wrong_port.contains("use its QUIC port"), "{wrong_port}");
+    assert!(wrong_port.contains(&cluster.http(1)) && wrong_port.contains("port for peers"), "{wrong_port}");
     run(cluster.kv(&["bench"]).env("XDG_STATE_HOME", cluster.directory.path().join("none"))).fails(1, &["--tls-dir"]);
 
     let leader = cluster.leader().await;

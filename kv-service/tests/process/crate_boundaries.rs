@@ -49,7 +49,7 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
     ("embedding", &["quorate"], &["kv-api", "axum", "hyper", "tikv-jemallocator"]),
     ("kv-api", &["consensus-api"], &["tokio", "rocksdb", "quinn"]),
     ("kv-machine", &["consensus-api", "kv-api", "memory"], &["tokio", "rocksdb", "quinn", "memory"]),
-    ("kv-client", &["consensus-api", "kv-api"], &["rocksdb", "axum", "kv-machine"]),
+    ("kv-client", &["consensus-api", "kv-api"], &["rocksdb", "quinn", "axum", "kv-machine"]),
     ("etcd-proto", &[], &["rocksdb", "quinn", "axum", "hyper"]),
     // The core knows no client protocol and no store. Front ends do not know each other.
     (

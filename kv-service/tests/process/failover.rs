@@ -59,7 +59,7 @@ async fn no_write_at_a_follower_fails_when_the_leader_is_paused_or_killed(engine
         let leader = cluster.leader().await;
         let mut clients = Vec::new();
         for follower in cluster.others(leader) {
-            for api in [Api::Http, Api::Quic, Api::Etcd] {
+            for api in [Api::Http, Api::Native, Api::Etcd] {
                 clients.push(Access::new(&cluster, &[follower], TIMEOUT).connect(api).await.unwrap());
             }
         }

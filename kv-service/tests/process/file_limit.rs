@@ -34,8 +34,10 @@ async fn idle_connections_leave_the_store_its_files() {
     cluster.wait_until_up(1).await;
     // Beyond its own bound and the listener's queue, the node accepts none.
     let address = cluster.http(1).parse().unwrap();
-    let idle: Vec<_> = (0..300).map(|_| TcpStream::connect_timeout(&address, Duration::from_millis(10))).collect();
-    // The Rust client needs no connection of its own at the node.
+    let native = cluster.address(1).parse().unwrap();
+    let connect = |address| TcpStream::connect_timeout(&address, Duration::from_millis(10));
+    let idle: Vec<_> = (0..300).flat_map(|_| [address, native].map(connect)).collect();
+    // The Rust client evicts an idle connection.
     let client = cluster.client(&[1]).await;
     for number in 0..200 {
         client.put(format!("k{number}"), "v").await.unwrap();

@@ -29,9 +29,9 @@ pub struct Shared {
 }
 
 impl HistoryClients {
-    /// Starts `count` QUIC clients of these nodes.
+    /// Starts `count` native clients of these nodes.
     pub async fn start(cluster: &Cluster, count: u64, nodes: &[u64]) -> HistoryClients {
-        HistoryClients::start_with(cluster, Api::Quic, count, nodes).await
+        HistoryClients::start_with(cluster, Api::Native, count, nodes).await
     }
 
     /// Starts `count` clients of this API. Each client tries the nodes in another order.
@@ -71,7 +71,7 @@ impl HistoryClients {
 
     /// Stops the clients, reads every key once more through these nodes, and returns the history.
     pub async fn finish(self, cluster: &Cluster, nodes: &[u64]) -> Vec<Operation> {
-        let reader = Access::new(cluster, nodes, TIMEOUT).connect(Api::Quic).await.unwrap();
+        let reader = Access::new(cluster, nodes, TIMEOUT).connect(Api::Native).await.unwrap();
         self.shared.stop.store(true, Ordering::SeqCst);
         let (recorder, number) = (&self.shared.workload.recorder, self.tasks.len() as u64);
         for task in self.tasks {

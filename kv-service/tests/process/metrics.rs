@@ -68,7 +68,7 @@ async fn metrics_show_requests_and_a_lost_peer(engine: &'static str) {
     let found = samples(&cluster, leader);
     for (operation, outcome) in [("put", "ok"), ("put", "rejected"), ("get", "ok"), ("watch", "ok"), ("session", "ok")]
     {
-        let labels = format!(r#"interface="quic",operation="{operation}",outcome="{outcome}""#);
+        let labels = format!(r#"interface="native",operation="{operation}",outcome="{outcome}""#);
         assert!(found[&format!("quorate_request_duration_seconds_sum{{{labels}}}")] > 0.0, "{labels}");
     }
     for name in ["log_sync_duration_seconds_sum", "apply_duration_seconds_sum", "is_leader", "keys", "watches"] {

@@ -35,12 +35,12 @@ async fn watches_leave_a_node_that_is_cut_off(engine: &'static str) {
 
         let http = HttpClient::new([cluster.http(node), cluster.http(others[0]), cluster.http(others[1])]).unwrap();
         let mut by_http = http.watch(WatchRequest { prefix: "w".into(), from: None, timeout: TIMEOUT }).await.unwrap();
-        let mut by_quic = client.watch("w", None).await.unwrap();
+        let mut by_native = client.watch("w", None).await.unwrap();
         cut(&cluster, node, true);
         cluster.http_client(&others).put_until_ok("w", &after).await;
         let since = Instant::now();
-        let (by_http, by_quic) = tokio::join!(by_http.next(), by_quic.next());
-        assert_eq!((value(by_http.unwrap()), value(by_quic.unwrap().unwrap())), (after.clone(), after));
+        let (by_http, by_native) = tokio::join!(by_http.next(), by_native.next());
+        assert_eq!((value(by_http.unwrap()), value(by_native.unwrap().unwrap())), (after.clone(), after));
         assert!(since.elapsed() < MOVED_WITHIN, "{:?}", since.elapsed());
         cut(&cluster, node, false);
     }

@@ -5,11 +5,11 @@
 //!             ◀── Reply ───             ◀── Replies ────────────
 //! ```
 //!
-//! The same types travel over QUIC, are stored in the log, and form the JSON of the HTTP API. A
+//! The same types travel in the native protocol, are stored in the log, and form the JSON of the HTTP API. A
 //! new operation is another variant of [`Operation`] or [`Command`], executed in `kv-machine`.
 //!
-//! [`protocol`] has the other bodies, the headers and the error codes of the HTTP API. [`wire`] has the frames of the client
-//! protocol over QUIC. Clients and servers share both modules.
+//! [`protocol`] has the other bodies, the headers and the error codes of the HTTP API. [`wire`] has the frames of the
+//! native protocol. Clients and servers share both modules.
 //!
 //! Keys and values are bytes. As in etcd, a key has a `version` (the number of writes since it was created), a
 //! `create_revision` and a `mod_revision`, and each command that changes something increases the store's revision by

@@ -41,6 +41,9 @@ pub const EXPECT_VERSION_PARAMETER: &str = "expect_version";
 /// The message of the response to plain HTTP where only HTTPS is served.
 pub const HTTPS_REQUIRED: &str =
     "this node requires HTTPS; add --tls-dir DIR, or use https:// with the cluster's ca.pem";
+/// The message with which the port of the native protocol rejects an HTTP request.
+pub const NATIVE_PORT: &str =
+    "this is the port of a node for peers and the Rust client; use its HTTP port, by default 1000 higher";
 /// The query parameter for the [`Consistency`] of a read.
 pub const CONSISTENCY_PARAMETER: &str = "consistency";
 

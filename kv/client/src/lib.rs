@@ -1,6 +1,6 @@
 //! Client library for the key-value service.
 //!
-//! * [`Client`] is for programs. It connects over QUIC, runs many requests at a time, and applies each write exactly
+//! * [`Client`] is for programs. It uses the native protocol, runs many requests at a time, and applies each write exactly
 //!   once.
 //! * [`HttpClient`] is for tools and scripts. It sends one request at a time over HTTP.
 //!
@@ -81,7 +81,6 @@ mod backoff;
 mod client;
 mod error;
 pub mod http;
-mod quic;
 mod session_numbers;
 mod tls;
 

@@ -1,8 +1,8 @@
 //! Holds the certificates of a running node, which all its listeners and outgoing connections share.
 //!
 //! ```text
-//!   --tls-dir ──▶ reload ──▶ Certificates ─┬─▶ QUIC: peers and clients
-//!                                          ├─▶ the HTTPS server
+//!   --tls-dir ──▶ reload ──▶ Certificates ─┬─▶ QUIC, for peers
+//!                                          ├─▶ the ports for clients
 //!                                          ├─▶ HTTP requests to other nodes
 //!                                          └─▶ expiry: status, metrics, log
 //! ```
@@ -13,6 +13,7 @@ mod reload;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use kv_api::wire;
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 use transport_quic::{NodeTls, QuicTransport, TransportError};
@@ -27,6 +28,7 @@ pub(crate) struct Loaded {
     pub(crate) acceptor: TlsAcceptor,
     /// A TLS acceptor that also offers HTTP/2.
     pub(crate) http2_acceptor: TlsAcceptor,
+    pub(crate) native_acceptor: TlsAcceptor,
 }
 
 impl Loaded {
@@ -34,7 +36,9 @@ impl Loaded {
     fn new(node: NodeTls) -> Result<Arc<Loaded>, TransportError> {
         let acceptor = Arc::new(node.acceptor_config(&[b"http/1.1", b"http/1.0"])?).into();
         let http2_acceptor = Arc::new(node.acceptor_config(&[b"h2", b"http/1.1", b"http/1.0"])?).into();
-        Ok(Arc::new(Loaded { node, acceptor, http2_acceptor }))
+        let mut native = node.acceptor_config(&[wire::ALPN])?;
+        native.max_fragment_size = Some(wire::RECORD_BYTES_MAX);
+        Ok(Arc::new(Loaded { node, acceptor, http2_acceptor, native_acceptor: Arc::new(native).into() }))
     }
 }
 

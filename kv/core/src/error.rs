@@ -124,7 +124,7 @@ pub enum NoSpace {
 }
 
 impl Error {
-    /// Returns the code that clients of HTTP and QUIC receive, and that the audit log records.
+    /// Returns the code that clients of HTTP and the native protocol receive, and that the audit log records.
     pub fn code(&self) -> ErrorCode {
         match self {
             Error::Command(CommandError::TooLarge { .. }) | Error::Mvcc(mvcc::Rejection::TooLarge { .. }) => {

@@ -44,13 +44,14 @@ pub enum Limit {
     Memory,
     /// The TCP connections, in total or of one address.
     Connections,
-    /// The requests in progress on TCP connections, including the calls that wait for a lock or an election.
+    /// The requests in progress on TCP connections, including the calls that wait for a lock or an election. A
+    /// connected native client counts as one request.
     Requests,
     /// The watches of the node.
     Watches,
     /// The time for which a client may leave its responses unread.
     SlowClients,
-    /// The QUIC connections of clients, and the unfinished handshakes.
+    /// The QUIC connections of peers, and the unfinished handshakes.
     QuicConnections,
 }
 
@@ -72,7 +73,7 @@ const LIMITS: [(Limit, &str, &str); 17] = [
     (Limit::Requests, "requests", "spread the clients over the nodes, or raise --connections-per-address"),
     (Limit::Watches, "watches", "spread the watches over the nodes, or watch prefixes"),
     (Limit::SlowClients, "slow_clients", "look for clients that do not read their responses"),
-    (Limit::QuicConnections, "quic_connections", "share one client among tasks, or spread the clients over the nodes"),
+    (Limit::QuicConnections, "quic_connections", "look for hosts that flood the peers' UDP port"),
 ];
 
 static COUNTS: [AtomicU64; LIMITS.len()] = [const { AtomicU64::new(0) }; LIMITS.len()];

@@ -1,7 +1,8 @@
-//! Serves a node's TCP ports: the accept loop, TLS, and the connection limits that HTTP and etcd's API share.
+//! Serves a node's TCP ports: the accept loop, TLS, the threads, and the limits on connections.
 
 mod anonymous;
 mod connections;
+mod threads;
 mod tls;
 mod web_pages;
 
@@ -13,20 +14,32 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::auth::Caller;
 use crate::certificates::Certificates;
 use connections::Connections;
-use tls::TlsPolicy;
+use threads::PortThreads;
+use tls::{Protocol, TlsPolicy};
 
 pub use connections::{Busy, Connection, CountedBody};
-pub use tls::Stream;
+pub use threads::threads_per_port;
+pub use tls::{Stream, close_with};
 pub use web_pages::{HostNames, single_header};
 
-/// The maximum number of connections, if the file descriptor limit allows that many. Further connections evict idle
-/// connections.
-const CONNECTIONS_MAX: usize = 4096;
+/// The maximum number of connections to the HTTP port and etcd's port together, if the file descriptor limit allows
+/// that many. Further connections evict idle connections.
+pub const HTTP_CONNECTIONS_MAX: usize = 4096;
+/// The same limit for the native protocol, whose connections need less memory.
+const NATIVE_CONNECTIONS_MAX: usize = 16_384;
+/// A connection of the native protocol has no idle timeout. After this time without traffic, the kernel checks that its
+/// client still exists.
+const KEEPALIVE: Duration = Duration::from_secs(10);
+/// The kernel accepts no more data for a native client while this many bytes are unsent. Otherwise it would take
+/// megabytes, and a client that reads slowly could not be told from a client that does not read.
+#[cfg(target_os = "linux")]
+const UNSENT_BYTES_MAX: u32 = 128 << 10;
 /// The time limit for the first byte of a connection and its TLS handshake.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// The time limit for a request's head, and for an idle connection. It is long, so that the client usually closes an
@@ -58,7 +71,7 @@ pub struct Accepted {
 /// A function that serves an accepted connection until the connection closes.
 pub type Handler = Arc<dyn Fn(Accepted) -> BoxFuture<'static, ()> + Send + Sync>;
 
-/// The limits that all TCP ports of a node share.
+/// The limits of one port, or of several ports together.
 #[derive(Clone, Debug)]
 struct Limits {
     /// One permit for each socket that is served.
@@ -66,11 +79,21 @@ struct Limits {
     connections: Arc<Connections>,
 }
 
-/// The settings of a node's first port.
+impl Limits {
+    fn new(config: &ListenerConfig, connections_max: usize) -> Limits {
+        let connections_max = config.files_max.clamp(1, connections_max);
+        // Keep one slot free for a new connection, which then evicts an idle connection.
+        let connections = Connections::new(connections_max - 1, config.per_address_max.unwrap_or(connections_max / 2));
+        Limits { slots: Arc::new(Semaphore::new(connections_max)), connections }
+    }
+}
+
+/// The settings of a port that has its own limits.
 pub struct ListenerConfig {
     /// The address to bind. Port 0 selects a free port.
     pub address: SocketAddr,
-    /// The number of file descriptors available for connections. It is clamped to between 1 and 4,096.
+    /// The number of file descriptors available for connections. HTTP uses at most 4,096, and the native protocol
+    /// 16,384.
     pub files_max: usize,
     /// The maximum number of connections from one IP address. `None` means half of all connections.
     pub per_address_max: Option<usize>,
@@ -84,6 +107,8 @@ pub struct Listener {
     names: HostNames,
     limits: Limits,
     tls: TlsPolicy,
+    /// The port's own threads, or `None` if it is served on the caller's runtime.
+    threads: Option<PortThreads>,
 }
 
 impl Listener {
@@ -92,42 +117,63 @@ impl Listener {
     /// # Errors
     /// The operating system's error if the address cannot be bound.
     pub async fn bind(config: ListenerConfig) -> io::Result<Listener> {
-        let connections_max = config.files_max.clamp(1, CONNECTIONS_MAX);
-        // Keep one slot free for a new connection, which then evicts an idle connection.
-        let connections = Connections::new(connections_max - 1, config.per_address_max.unwrap_or(connections_max / 2));
-        let limits = Limits { slots: Arc::new(Semaphore::new(connections_max)), connections };
-        let listener = TcpListener::bind(config.address).await?;
-        Ok(Listener {
-            address: listener.local_addr()?,
-            listener,
-            names: HostNames::new(&[]),
-            limits,
-            tls: TlsPolicy::default(),
-        })
+        Listener::open(config.address, Limits::new(&config, HTTP_CONNECTIONS_MAX), TlsPolicy::default(), None).await
+    }
+
+    /// Binds the port of the native protocol, which always requires TLS, and starts its threads.
+    ///
+    /// # Errors
+    /// The operating system's error if the address cannot be bound or the threads cannot be started.
+    pub async fn bind_native(config: ListenerConfig, certificates: Certificates) -> io::Result<Listener> {
+        let tls = TlsPolicy { certificates: Some(certificates), is_required: true, protocol: Protocol::Native };
+        // The given number of clients may be connected, and a quarter of the connections stays free for handshakes.
+        let per_address_max = config.per_address_max.map(|clients| (clients * 4).div_ceil(3));
+        let config = ListenerConfig { per_address_max, ..config };
+        let threads = PortThreads::start("native", threads_per_port())?;
+        Listener::open(config.address, Limits::new(&config, NATIVE_CONNECTIONS_MAX), tls, Some(threads)).await
+    }
+
+    /// Binds the port of etcd's API, which also offers HTTP/2 during the TLS handshake, and starts its threads. The new
+    /// listener shares this listener's certificates, host names and limits.
+    ///
+    /// # Errors
+    /// The operating system's error if the address cannot be bound or the threads cannot be started.
+    pub async fn bind_etcd(&self, address: SocketAddr, requires_tls: bool) -> io::Result<Listener> {
+        let tls = TlsPolicy { is_required: requires_tls, protocol: Protocol::Http2, ..self.tls.clone() };
+        let threads = PortThreads::start("etcd", threads_per_port())?;
+        let listener = Listener::open(address, self.limits.clone(), tls, Some(threads)).await?;
+        warn_if_exposed(listener.address, requires_tls);
+        Ok(Listener { names: self.names.clone(), ..listener })
+    }
+
+    async fn open(
+        address: SocketAddr,
+        limits: Limits,
+        tls: TlsPolicy,
+        threads: Option<PortThreads>,
+    ) -> io::Result<Listener> {
+        let listener = match &threads {
+            Some(threads) => threads.first().spawn(TcpListener::bind(address)).await??,
+            None => TcpListener::bind(address).await?,
+        };
+        Ok(Listener { address: listener.local_addr()?, listener, names: HostNames::new(&[]), limits, tls, threads })
+    }
+
+    /// Returns the runtime on which to call [`Listener::serve`]: the port's first thread, or else the current runtime.
+    pub fn runtime(&self) -> Handle {
+        self.threads.as_ref().map_or_else(Handle::current, |threads| threads.first().clone())
     }
 
     /// Enables TLS on the port. If `is_required` is set, plain HTTP is rejected.
     pub fn with_tls(self, certificates: Certificates, is_required: bool) -> Listener {
         warn_if_exposed(self.address, is_required);
-        Listener { tls: TlsPolicy { certificates: Some(certificates), is_required, offers_http2: false }, ..self }
+        Listener { tls: TlsPolicy { certificates: Some(certificates), is_required, protocol: Protocol::Http1 }, ..self }
     }
 
     /// Accepts requests for these host names. IP addresses, names without a dot and this machine's name are always
     /// accepted.
     pub fn with_names(self, names: &[String]) -> Listener {
         Listener { names: HostNames::new(names), ..self }
-    }
-
-    /// Creates a listener for another port, which also offers HTTP/2 during the TLS handshake. The new listener shares
-    /// this listener's certificates, host names and limits.
-    ///
-    /// # Errors
-    /// The operating system's error if the socket's local address cannot be read.
-    pub fn with_http2_port(&self, listener: TcpListener, requires_tls: bool) -> io::Result<Listener> {
-        let address = listener.local_addr()?;
-        warn_if_exposed(address, requires_tls);
-        let tls = TlsPolicy { is_required: requires_tls, offers_http2: true, ..self.tls.clone() };
-        Ok(Listener { listener, address, names: self.names.clone(), limits: self.limits.clone(), tls })
     }
 
     /// Returns the host names that the listener accepts in requests.
@@ -146,7 +192,7 @@ impl Listener {
         let Limits { slots, connections } = &self.limits;
         // Enlarge the backlog, because a client that finds it full retries only after a second. A failure just leaves
         // the backlog shorter.
-        let _ = rustix::net::listen(&self.listener, CONNECTIONS_MAX as i32);
+        let _ = rustix::net::listen(&self.listener, HTTP_CONNECTIONS_MAX as i32);
         let stopping = watch::Sender::new(());
         let mut stop = pin!(stop);
         loop {
@@ -154,9 +200,12 @@ impl Listener {
                 biased;
                 () = &mut stop => break,
                 (stream, from, slot) = accept(&self.listener, slots) => {
+                    // The thread that serves the connection also polls its socket.
+                    let Ok(stream) = stream.into_std() else { continue };
                     let counted = connections.add(from.ip().to_canonical());
                     let serving = serve_connection(stream, counted.clone(), handler.clone(), self.tls.clone(), stopping.subscribe());
-                    tokio::spawn(until_evicted(Box::pin(serving), counted, slot));
+                    let runtime = self.threads.as_ref().map_or_else(Handle::current, |threads| threads.next().clone());
+                    runtime.spawn(until_evicted(Box::pin(serving), counted, slot));
                 }
             }
         }
@@ -200,17 +249,30 @@ async fn accept(listener: &TcpListener, slots: &Arc<Semaphore>) -> (TcpStream, S
     }
 }
 
+/// Sets the options of a socket. An error means that the connection is gone.
+fn configure(stream: &TcpStream, protocol: Protocol) -> io::Result<()> {
+    let socket = socket2::SockRef::from(stream);
+    // Send small responses at once.
+    socket.set_tcp_nodelay(true)?;
+    #[cfg(target_os = "linux")]
+    socket.set_tcp_user_timeout(Some(STALL_MAX))?;
+    if protocol == Protocol::Native {
+        socket.set_tcp_keepalive(&socket2::TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE))?;
+        #[cfg(target_os = "linux")]
+        socket.set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
+    }
+    Ok(())
+}
+
 async fn serve_connection(
-    stream: TcpStream,
+    stream: std::net::TcpStream,
     counted: Arc<Connection>,
     handler: Handler,
     tls: TlsPolicy,
     mut stopped: watch::Receiver<()>,
 ) {
-    // Send small responses at once. An error means that the connection is gone.
-    let _ = stream.set_nodelay(true);
-    #[cfg(target_os = "linux")]
-    let _ = rustix::net::sockopt::set_tcp_user_timeout(&stream, STALL_MAX.as_millis() as u32);
+    let Ok(stream) = TcpStream::from_std(stream) else { return };
+    let _ = configure(&stream, tls.protocol);
     let accepted = tokio::select! {
         accepted = tokio::time::timeout(SILENCE_MAX, tls.accept(stream)) => accepted.ok().flatten(),
         _ = stopped.changed() => None,

@@ -40,7 +40,7 @@ pub enum Share {
     /// Small requests and responses of etcd's API. They have their own share, so that large messages cannot displace
     /// them.
     SmallMessages,
-    /// Large frames of QUIC clients while they arrive.
+    /// Large frames of native clients while they arrive.
     Frames,
     /// Everything that is limited by a count: connections, tiny messages, the queues to peers, and the program itself.
     Other,
@@ -124,7 +124,7 @@ pub struct Memory {
     pub responses: MemoryPool,
     /// The pool for small requests and responses of etcd's API.
     pub small_messages: MemoryPool,
-    /// The pool for large frames that are arriving over QUIC.
+    /// The pool for the large frames of native clients while they arrive.
     pub frames: MemoryPool,
     pub(crate) writes: MemoryPool,
     pub(crate) renewals: MemoryPool,

@@ -9,13 +9,11 @@ mod filter_tests;
 mod filtered_socket;
 mod frames;
 mod metrics;
-mod threads;
 mod unsent;
 
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
-use std::num::NonZeroUsize;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +30,9 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use kv_core::auth::{Caller, Principal};
 use kv_core::fairness::Account;
-use kv_core::listener::{Accepted, Busy, Connection, CountedBody, HEAD_BYTES_MAX, HostNames, IDLE_MAX, Listener};
+use kv_core::listener::{
+    Accepted, Busy, Connection, CountedBody, HEAD_BYTES_MAX, Handler, HostNames, IDLE_MAX, Listener,
+};
 use kv_core::metrics::{Interface, Operation};
 use kv_core::{BoxError, Service};
 use parking_lot::Mutex;
@@ -44,7 +44,6 @@ use crate::server::{self, Routed, Server};
 use crate::{Client, Error, Store};
 use batching_socket::{BatchingSocket, LARGE_BATCHES};
 use filtered_socket::FilteredSocket;
-use threads::EtcdThreads;
 use unsent::Unsent;
 
 /// The maximum number of calls on one connection. A client queues further calls.
@@ -62,8 +61,7 @@ const LINGER: Duration = Duration::from_millis(250);
 
 /// The bound port of etcd's API. New connections wait in the kernel's backlog until [`EtcdPort::spawn`] is called.
 pub struct EtcdPort {
-    listener: Listener,
-    threads: Arc<EtcdThreads>,
+    listener: Arc<Listener>,
 }
 
 impl EtcdPort {
@@ -73,9 +71,7 @@ impl EtcdPort {
     /// # Errors
     /// The operating system's error if the address cannot be bound or the threads cannot be started.
     pub async fn bind(address: SocketAddr, requires_tls: bool, http: &Listener) -> io::Result<EtcdPort> {
-        let threads = Arc::new(EtcdThreads::start(std::thread::available_parallelism().unwrap_or(NonZeroUsize::MIN))?);
-        let socket = threads.first().spawn(tokio::net::TcpListener::bind(address)).await??;
-        Ok(EtcdPort { listener: http.with_http2_port(socket, requires_tls)?, threads })
+        Ok(EtcdPort { listener: Arc::new(http.bind_etcd(address, requires_tls).await?) })
     }
 
     /// Returns the bound address, with the actual port if port 0 was requested.
@@ -84,11 +80,11 @@ impl EtcdPort {
     }
 
     /// Spawns a task that serves the port until `stop` completes. The task then ends all streams, and waits up to five
-    /// seconds for the other calls to finish.
-    pub fn spawn(self, service: Arc<Service>, stop: BoxFuture<'static, ()>) -> JoinHandle<()> {
+    /// seconds for the other calls to finish. Dropping the port after that stops its threads.
+    pub fn spawn(&self, service: Arc<Service>, stop: BoxFuture<'static, ()>) -> JoinHandle<()> {
         tracing::info!(address = %self.local_addr(), "etcd's API is on");
-        let EtcdPort { listener, threads } = self;
-        threads.first().clone().spawn(async move {
+        let listener = self.listener.clone();
+        listener.runtime().spawn(async move {
             let store = Store::start(service);
             let context = Arc::new(Context { api: Server::new(store.clone()), store, names: listener.names().clone() });
             let shared = context.clone();
@@ -96,8 +92,8 @@ impl EtcdPort {
                 stop.await;
                 context.api.stop();
             };
-            let handler = move |accepted| threads.run(Box::pin(serve(shared.clone(), accepted)));
-            listener.serve(Arc::new(handler), stop).await;
+            let handler: Handler = Arc::new(move |accepted| Box::pin(serve(shared.clone(), accepted)));
+            listener.serve(handler, stop).await;
         })
     }
 }

@@ -44,7 +44,6 @@ impl Builder {
             limits: Limits::default(),
             transport_limits: TransportLimits::default(),
             seed: None,
-            client_alpn: None,
             service_address: None,
         };
         Builder { settings }
@@ -129,10 +128,9 @@ impl Builder {
         self
     }
 
-    /// Accepts clients with this ALPN protocol on the peers' port, and tells the peers `service_address`. The program
-    /// serves these clients through [`Listening::transport`].
-    pub fn accept_clients(mut self, alpn: &'static [u8], service_address: impl Into<String>) -> Builder {
-        self.settings.client_alpn = Some(alpn);
+    /// Tells the peers the address at which this node serves the program's clients. A peer reads it from
+    /// [`Listening::transport`].
+    pub fn service_address(mut self, service_address: impl Into<String>) -> Builder {
         self.settings.service_address = Some(service_address.into());
         self
     }

@@ -32,7 +32,6 @@ pub(super) struct Settings {
     pub(super) limits: Limits,
     pub(super) transport_limits: TransportLimits,
     pub(super) seed: Option<u64>,
-    pub(super) client_alpn: Option<&'static [u8]>,
     pub(super) service_address: Option<String>,
 }
 

@@ -45,7 +45,6 @@ impl<S: StartHistory> Listening<S> {
             listen: endpoint.listen,
             advertise: settings.advertise.clone(),
             service_address: settings.service_address.clone(),
-            client_alpn: settings.client_alpn,
             tls: endpoint.tls,
             limits: settings.transport_limits.clone(),
             timing: LinkTiming::for_election_timeout(settings.timing.election_timeout),
@@ -53,7 +52,7 @@ impl<S: StartHistory> Listening<S> {
         Ok(Listening { transport: Arc::new(QuicTransport::bind(config).await?), settings, store })
     }
 
-    /// Returns the transport, for example to replace its certificates, read its counters or accept clients.
+    /// Returns the transport, for example to replace its certificates or read its counters.
     pub fn transport(&self) -> &Arc<QuicTransport> {
         &self.transport
     }

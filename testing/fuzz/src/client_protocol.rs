@@ -11,7 +11,7 @@ use crate::{Format, Target};
 /// A node decodes a hello before it has authenticated the client, so a hello must take far less memory than a frame.
 const HELLO_MEMORY_BYTES_MAX: usize = 1 << 20;
 
-/// Decodes the messages of the client protocol over QUIC.
+/// Decodes the messages of the native protocol.
 pub static CLIENT_PROTOCOL: Target = Target {
     name: "client_protocol",
     formats: &[

@@ -133,8 +133,8 @@ impl LocalCluster {
         loopback(self.nodes[&id].http).to_string()
     }
 
-    /// Returns a node's QUIC address as `host:port`.
-    pub fn quic(&self, id: u64) -> String {
+    /// Returns the address of a node for peers and native clients, as `host:port`.
+    pub fn address(&self, id: u64) -> String {
         loopback(self.nodes[&id].listen).to_string()
     }
 
@@ -153,9 +153,9 @@ impl LocalCluster {
         self.relay.as_ref().map(Relay::links)
     }
 
-    /// Returns the settings of a QUIC client of these nodes, with the cluster's development certificates.
+    /// Returns the settings of a native client of these nodes, with the cluster's development certificates.
     pub fn client_builder(&self, ids: &[u64]) -> ClientBuilder {
-        Client::builder().endpoints(ids.iter().map(|id| self.quic(*id))).tls(certificates(&self.directory))
+        Client::builder().endpoints(ids.iter().map(|id| self.address(*id))).tls(certificates(&self.directory))
     }
 
     /// Returns the cluster's program as a command without arguments, with the cluster's development certificates.
@@ -172,7 +172,7 @@ impl LocalCluster {
             None => command.args(["--engine", &self.engine]),
         };
         command.args(["--id", &id.to_string()]).arg("--data-dir").arg(data_dir);
-        command.args(["--listen", &self.quic(id), "--http", &self.http(id)]);
+        command.args(["--listen", &self.address(id), "--http", &self.http(id)]);
         command.args(self.etcd_address(id).map(|address| format!("--etcd={address}")));
         command.args(node.joins.clone().unwrap_or_else(|| self.peer_flags(id)));
         command.args(&node.flags).args(&self.flags).envs(node.environment.iter().map(|(name, value)| (name, value)));

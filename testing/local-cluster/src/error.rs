@@ -50,7 +50,7 @@ pub enum ClusterError {
     /// A request over HTTP failed.
     #[error(transparent)]
     Http(#[from] HttpError),
-    /// A client could not connect over QUIC.
+    /// A client could not connect over the native protocol.
     #[error(transparent)]
     Client(#[from] ClientError),
 }

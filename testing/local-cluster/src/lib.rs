@@ -1,7 +1,7 @@
 //! Runs clusters of `kv-service` processes on loopback for the process tests, the soak test and the benchmarks.
 //!
 //! ```text
-//!   Workload ──▶ Recorder ──▶ ApiClient ── QUIC, HTTP, etcd's API, command line ──▶ LocalCluster: kv-service × n
+//!   Workload ──▶ Recorder ──▶ ApiClient ── native, HTTP, etcd's API, command line ──▶ LocalCluster: kv-service × n
 //!                   │                                                                 │  ▲
 //!                   ▼                                                                 ▼  │ directly, or through a
 //!                history                                                              relay that delays, loses and cuts

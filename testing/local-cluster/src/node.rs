@@ -12,7 +12,7 @@ use crate::ports::free_port;
 pub struct LocalNode {
     /// The program that the node runs.
     pub program: PathBuf,
-    /// The port for peers and for clients over QUIC.
+    /// The port for peers and for clients over the native protocol.
     pub listen: u16,
     /// The port of the HTTP API.
     pub http: u16,

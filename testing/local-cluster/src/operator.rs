@@ -26,7 +26,7 @@ impl LocalCluster {
         Ok(self)
     }
 
-    /// Connects a QUIC client of all nodes, with up to `window` requests in flight.
+    /// Connects a native client of all nodes, with up to `window` requests in flight.
     ///
     /// # Errors
     /// Fails if no node can be reached within a minute.

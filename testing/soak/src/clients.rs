@@ -28,7 +28,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Each API, the number of its clients, and the maximum random pause between a client's operations in milliseconds.
 const CLIENTS: [(Api, u64, u64); 5] = [
-    (Api::Quic, 4, 40),
+    (Api::Native, 4, 40),
     (Api::Http, 3, 40),
     (Api::HttpSession, 2, 40),
     (Api::CommandLine, 1, 2_000),
@@ -141,7 +141,7 @@ impl Shared {
 
     /// Adds a last read of every key to the history, which reveals lost writes.
     async fn read_every_key(&self) {
-        let reader = match self.access.connect(Api::Quic).await {
+        let reader = match self.access.connect(Api::Native).await {
             Ok(reader) => reader,
             Err(error) => return self.findings.add(format!("after all repairs no client can connect: {error}")),
         };
@@ -179,7 +179,7 @@ async fn write_pairs(shared: Arc<Shared>) {
     const PAIR: [&str; 2] = ["pair-a", "pair-b"];
     while !shared.is_stopped() {
         tokio::time::sleep(RETRY_PAUSE).await;
-        let Ok(client) = shared.access.quic().connect().await else { continue };
+        let Ok(client) = shared.access.native().connect().await else { continue };
         for number in 0..u64::from(OPERATIONS_PER_CONNECTION) {
             if shared.is_stopped() {
                 return;

@@ -121,11 +121,11 @@ impl Cluster {
     /// Returns how long that took, or `None` if `limit` passes first.
     pub(crate) async fn serves(&self, nodes: &[u64], limit: Duration) -> Result<Option<Duration>, BoxError> {
         let (http, since) = (self.client(nodes)?, Instant::now());
-        let quic = self.processes.client_builder(&self.members()).request_timeout(REQUEST_TIMEOUT);
+        let native = self.processes.client_builder(&self.members()).request_timeout(REQUEST_TIMEOUT);
         let options = WriteOptions { timeout: REQUEST_TIMEOUT, ..WriteOptions::default() };
         let written = within(limit, async || {
             http.put(b"served", Bytes::from_static(b"yes"), options).await.ok()?;
-            let client = quic.clone().connect().await.ok()?;
+            let client = native.clone().connect().await.ok()?;
             client.put("served", "yes").await.ok()
         });
         Ok(written.await.map(|_| since.elapsed()))

@@ -48,7 +48,8 @@ enum Behavior {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ports {
     pub(crate) http: SocketAddr,
-    pub(crate) quic: SocketAddr,
+    /// The address for peers over UDP, and for native clients over TCP.
+    pub(crate) peer: SocketAddr,
 }
 
 /// A handle to hostile clients, which run on their own thread until the handle is dropped. It must be dropped within a
@@ -87,7 +88,8 @@ impl HostileClients {
             runtime.spawn(repeat(behavior, number, target, waiting.clone()));
         }
         for ports in all {
-            runtime.spawn(send_datagrams(socket.clone(), ports.quic));
+            runtime.spawn(send_datagrams(socket.clone(), ports.peer));
+            runtime.spawn(send_streams(ports.peer));
             runtime.spawn(send_streams(ports.http));
         }
         let clients = HostileClients(Some(runtime));

@@ -18,7 +18,7 @@ use crate::hostile::{LARGE_KEY, LARGE_VALUE_BYTES};
 use crate::hostile_users::{self, HostileUser, json_request, watch_request};
 use crate::{BoxError, flood};
 
-const APIS: [Api; 3] = [Api::Http, Api::Quic, Api::Etcd];
+const APIS: [Api; 3] = [Api::Http, Api::Native, Api::Etcd];
 /// The pause between two rounds of a client.
 const PAUSE: Duration = Duration::from_millis(2);
 const TIMEOUT: Duration = Duration::from_secs(60);

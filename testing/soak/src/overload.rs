@@ -87,7 +87,7 @@ impl Overload {
         cluster.client_with_window(1).await?.put(LARGE_KEY, "v".repeat(LARGE_VALUE_BYTES)).await?;
         let mut all = Vec::new();
         for member in cluster.wait_status(leader, |_| true).await?.members {
-            all.push(Ports { http: cluster.http(member.id).parse()?, quic: member.address.parse()? });
+            all.push(Ports { http: cluster.http(member.id).parse()?, peer: member.address.parse()? });
         }
         let mut phases = Vec::new();
         for _ in 0..2 {

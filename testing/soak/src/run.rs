@@ -85,7 +85,7 @@ impl Run {
     ) -> Result<(), BoxError> {
         let mut cluster = Cluster::start(program, self.engine, self.seed, self.profile, directory).await?;
         let access = Access::new(&cluster.processes, &cluster.founders, REQUEST_TIMEOUT);
-        let (client, http) = (access.quic().connect().await?, access.http()?);
+        let (client, http) = (access.native().connect().await?, access.http()?);
         let mut watches = Watches::start(client, http, PREFIX, findings.clone()).await?;
         let mut clients = Clients::start(access, self.throttle, findings.clone());
         if self.profile == Profile::Long {

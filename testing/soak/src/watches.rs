@@ -1,4 +1,4 @@
-//! Watches that run for the whole life of a cluster: one over QUIC and one over HTTP. No watch may miss, repeat or
+//! Watches that run for the whole life of a cluster: one over the native protocol and one over HTTP. No watch may miss, repeat or
 //! reorder a change.
 //!
 //! A key's changes are numbered: each write raises its version by one, and a key that is created again starts at 1 with

@@ -10,7 +10,6 @@ use tokio::sync::watch;
 
 use super::starts::PeerStarts;
 use super::table::PeerTable;
-use crate::clients::ClientListener;
 use crate::config::{LinkTiming, TransportLimits};
 use crate::counters::Counters;
 use crate::frame::Scope;
@@ -40,7 +39,6 @@ pub(crate) struct Context {
     pub(crate) endpoint: Endpoint,
     /// The TLS configuration for outgoing connections.
     pub(crate) client: RwLock<ClientConfig>,
-    pub(crate) client_alpn: Option<&'static [u8]>,
     /// The cluster's name in the certificates.
     pub(crate) cluster_name: String,
     pub(crate) limits: TransportLimits,
@@ -50,7 +48,6 @@ pub(crate) struct Context {
     pub(crate) inbox: Inbox,
     pub(crate) counters: Arc<Counters>,
     pub(crate) rejections: Rejections,
-    pub(crate) clients: ClientListener,
     pub(crate) founders: watch::Sender<BTreeMap<NodeId, Founder>>,
     pub(crate) other_clusters: watch::Sender<BTreeMap<NodeId, ClusterId>>,
 }

@@ -82,7 +82,7 @@ async fn one_address_has_at_most_256_unfinished_handshakes() {
 #[test]
 fn retry_packets_do_not_repeat_a_connection_id() {
     let tls = TestCluster::new(1).tls(1);
-    let (server, client) = configs(&tls, None, &TransportLimits::default(), &LinkTiming::default()).unwrap();
+    let (server, client) = configs(&tls, &TransportLimits::default(), &LinkTiming::default()).unwrap();
     let mut endpoint = quinn_proto::Endpoint::new(Arc::new(endpoint_config()), Some(Arc::new(server)), false, None);
     let (now, address) = (Instant::now(), "127.0.0.1:1".parse().unwrap());
     let (_, mut dialer) = endpoint.connect(now, client, address, "node-1.test.quorate").unwrap();

@@ -9,6 +9,7 @@ use consensus_api::NodeId;
 use tokio::net::UdpSocket;
 
 use super::{TestCluster, within};
+use crate::{LinkTiming, TransportLimits, endpoint};
 
 /// The size of a message. Acknowledgements are smaller, and probes of the path's MTU are larger than 1,200 bytes.
 const MESSAGE_BYTES: usize = 700;
@@ -30,17 +31,19 @@ async fn relay(socket: UdpSocket, node: SocketAddr, drop_next: Arc<AtomicBool>) 
 #[tokio::test]
 async fn a_lost_last_packet_is_sent_again_sooner_than_the_default_ack_delay() {
     let mut cluster = TestCluster::new(1);
-    let one = cluster.start(1).await;
-    let mut clients = one.clients();
+    let (limits, timing) = (TransportLimits::default(), LinkTiming::default());
+    let (one, _) = endpoint::open("127.0.0.1:0", &cluster.tls(1), &limits, &timing).await.unwrap();
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     cluster.addresses.insert(NodeId(1), socket.local_addr().unwrap().to_string());
     let drop_next = Arc::new(AtomicBool::new(false));
-    tokio::spawn(relay(socket, one.local_addr(), Arc::clone(&drop_next)));
-    let (_endpoint, connection) = cluster.dial(&cluster.tls(2), b"client/1").await.unwrap();
-    let client = within(clients.next()).await.unwrap();
+    tokio::spawn(relay(socket, one.local_addr().unwrap(), Arc::clone(&drop_next)));
+    let tls = cluster.tls(2);
+    let accepting = async { one.accept().await.unwrap().await.unwrap() };
+    let (dialed, accepted) = tokio::join!(cluster.dial(&tls, crate::tls::PEER_ALPN), within(accepting));
+    let (_endpoint, connection) = dialed.unwrap();
     let (mut request, mut responses) = within(connection.open_bi()).await.unwrap();
     request.write_all(b"open").await.unwrap();
-    let (mut response, _requests) = within(client.accept_stream()).await.unwrap();
+    let (mut response, _requests) = within(accepted.accept_bi()).await.unwrap();
 
     // A busy machine delays some rounds, and another packet may reveal a loss early. Neither lasts for many rounds.
     let mut fast_rounds = 0;

@@ -77,7 +77,6 @@ impl TestCluster {
             listen: self.addresses[&NodeId(node)].clone(),
             advertise: None,
             service_address: None,
-            client_alpn: Some(b"client/1"),
             tls: self.tls(node),
             limits: TransportLimits::default(),
             timing: LinkTiming::default(),

@@ -1,6 +1,5 @@
 //! Frames: a length and an encoded message. The codec adds a version and a checksum.
 
-use bytes::{Buf, BytesMut};
 use consensus_api::codec::{self, CodecError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -10,8 +9,10 @@ use serde::de::DeserializeOwned;
 pub const FRAME_BYTES_MAX: usize = 8 << 20;
 /// The size of the length prefix.
 const PREFIX_BYTES: usize = 4;
-/// The read buffer grows by at least this many bytes, so that small frames share an allocation.
-const BUFFER_BYTES: usize = 64 << 10;
+/// The minimum free space for a read. An idle connection keeps a buffer of this size.
+const READ_BYTES_MIN: usize = 1 << 10;
+/// The maximum space that is allocated for a frame before its bytes arrive.
+const READ_BYTES_MAX: usize = 256 << 10;
 
 /// The reason why a message cannot be read or written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -50,7 +51,9 @@ pub fn append_frame<T: Serialize>(message: &T, out: &mut Vec<u8>) -> Result<(), 
 /// Splits a stream into messages.
 #[derive(Debug, Default)]
 pub struct FrameReader {
-    buffer: BytesMut,
+    buffer: Vec<u8>,
+    /// The length of the decoded frames at the start of the buffer.
+    decoded_bytes: usize,
 }
 
 impl FrameReader {
@@ -61,25 +64,39 @@ impl FrameReader {
 
     /// Buffers the next bytes of the stream. They need not end at a frame boundary.
     pub fn push(&mut self, bytes: &[u8]) {
-        if self.buffer.capacity() - self.buffer.len() < bytes.len() {
-            self.buffer.reserve(bytes.len().max(BUFFER_BYTES));
+        self.space().extend_from_slice(bytes);
+    }
+
+    /// Returns the buffer, with spare capacity for a read. The caller may only append the next bytes of the stream.
+    pub fn space(&mut self) -> &mut Vec<u8> {
+        self.buffer.drain(..std::mem::take(&mut self.decoded_bytes));
+        let missing_bytes = (PREFIX_BYTES + self.next_frame_bytes()).saturating_sub(self.buffer.len());
+        let wanted_bytes = missing_bytes.clamp(READ_BYTES_MIN, READ_BYTES_MAX);
+        // Free the memory of a large frame, because a node has thousands of readers.
+        if self.buffer.capacity() > 4 * (self.buffer.len() + wanted_bytes) {
+            self.buffer.shrink_to(self.buffer.len() + wanted_bytes);
         }
-        self.buffer.extend_from_slice(bytes);
+        self.buffer.reserve(wanted_bytes);
+        &mut self.buffer
+    }
+
+    fn unread(&self) -> &[u8] {
+        &self.buffer[self.decoded_bytes..]
     }
 
     /// Returns the announced size of the next frame in bytes, or zero if its length has not arrived.
     pub fn next_frame_bytes(&self) -> usize {
-        self.buffer.first_chunk::<PREFIX_BYTES>().map_or(0, |prefix| u32::from_le_bytes(*prefix) as usize)
+        self.unread().first_chunk::<PREFIX_BYTES>().map_or(0, |prefix| u32::from_le_bytes(*prefix) as usize)
     }
 
     /// Returns whether the next frame has arrived completely.
     pub fn has_frame(&self) -> bool {
-        self.buffer.len().checked_sub(PREFIX_BYTES).is_some_and(|bytes| bytes >= self.next_frame_bytes())
+        self.unread().len().checked_sub(PREFIX_BYTES).is_some_and(|bytes| bytes >= self.next_frame_bytes())
     }
 
-    /// Frees the memory that earlier frames have taken.
-    pub fn shrink(&mut self) {
-        self.buffer = BytesMut::from(&self.buffer[..]);
+    /// Returns whether all bytes that have arrived are decoded.
+    pub fn is_empty(&self) -> bool {
+        self.unread().is_empty()
     }
 
     /// Returns the next message, or `None` if its frame is still incomplete.
@@ -87,14 +104,13 @@ impl FrameReader {
     /// # Errors
     /// Fails if the frame exceeds [`FRAME_BYTES_MAX`] or cannot be decoded. The stream cannot be read any further.
     pub fn next_message<T: DeserializeOwned>(&mut self) -> Result<Option<T>, FrameError> {
-        let Some(prefix) = self.buffer.first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
-        let length = u32::from_le_bytes(*prefix) as usize;
+        let length = self.next_frame_bytes();
         if length > FRAME_BYTES_MAX {
             return Err(FrameError::TooLong { found: length });
         }
-        let Some(body) = self.buffer.get(PREFIX_BYTES..PREFIX_BYTES + length) else { return Ok(None) };
+        let Some(body) = self.unread().get(PREFIX_BYTES..PREFIX_BYTES + length) else { return Ok(None) };
         let message = codec::decode(body)?;
-        self.buffer.advance(PREFIX_BYTES + length);
+        self.decoded_bytes += PREFIX_BYTES + length;
         Ok(Some(message))
     }
 }
@@ -121,6 +137,15 @@ mod tests {
             }
             assert_eq!(read, ["one", "", "three"]);
         }
+    }
+
+    #[test]
+    fn the_memory_of_a_large_frame_is_freed_before_the_next_read() {
+        let (mut reader, mut frame) = (FrameReader::new(), Vec::new());
+        append_frame(&"x".repeat(1 << 20), &mut frame).unwrap();
+        reader.push(&frame);
+        assert!(reader.next_message::<String>().unwrap().is_some() && reader.is_empty());
+        assert_eq!(reader.space().capacity(), READ_BYTES_MIN);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use consensus_api::{ClusterId, EngineName, NodeId, codec};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::PROTOCOL_VERSION;
+use super::{Failure, PROTOCOL_VERSION};
 use crate::credentials::Credentials;
 
 const MAGIC: [u8; 2] = *b"Qc";
@@ -23,6 +23,17 @@ pub struct ClientHello {
     pub cluster: Option<ClusterId>,
     /// The client's credentials, if it has any.
     pub credentials: Option<Credentials>,
+    /// What the client sends after the hello.
+    pub purpose: Purpose,
+}
+
+/// What a connection is used for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Purpose {
+    /// The connection carries [`Requests`](super::Requests).
+    Requests,
+    /// The connection carries one watch, which begins with a [`WatchRequest`](super::WatchRequest).
+    Watch,
 }
 
 /// The leader as one node knows it.
@@ -77,6 +88,8 @@ pub enum ServerHello {
     Welcome(Welcome),
     /// The node rejects the client.
     Rejected(HelloRejection),
+    /// The node cannot accept the client now. Another node may, or this node later.
+    Unavailable(Failure),
 }
 
 /// The reason why the exchange of hellos failed.
@@ -99,7 +112,7 @@ pub enum HelloError {
     /// The node rejected the client, or belongs to another cluster.
     #[error(transparent)]
     Rejected(HelloRejection),
-    /// The connection or its stream ended during the exchange.
+    /// The connection ended during the exchange.
     #[error("the connection was lost during the hello: {reason}")]
     Lost {
         /// The transport's error message.
@@ -168,7 +181,7 @@ mod tests {
 
     #[test]
     fn a_hello_survives_the_round_trip() {
-        let plain = ClientHello { cluster: Some(ClusterId(7)), credentials: None };
+        let plain = ClientHello { cluster: Some(ClusterId(7)), credentials: None, purpose: Purpose::Watch };
         for hello in [ClientHello { credentials: Some(Credentials::token("t")), ..plain.clone() }, plain] {
             assert_eq!(codec::decode(&codec::encode(&hello).unwrap()), Ok(hello));
         }
@@ -176,7 +189,11 @@ mod tests {
 
     #[test]
     fn a_hello_that_the_other_side_would_reject_is_not_encoded() {
-        let hello = |bytes| ClientHello { cluster: None, credentials: Some(Credentials::token("t".repeat(bytes))) };
+        let hello = |bytes| ClientHello {
+            cluster: None,
+            credentials: Some(Credentials::token("t".repeat(bytes))),
+            purpose: Purpose::Requests,
+        };
         let encoded = encode(&hello(100)).unwrap();
         let (prefix, body) = encoded.split_first_chunk().unwrap();
         assert_eq!((body_bytes(*prefix), decode(body)), (Ok(body.len()), Ok(hello(100))));

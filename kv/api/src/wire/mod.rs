@@ -1,28 +1,28 @@
-//! The client protocol over QUIC.
+//! The native client protocol: frames over TLS on TCP, at the same port number as the peers' UDP port.
 //!
 //! ```text
-//!   connection, ALPN "quorate-client/1", TLS with certificates on both sides
-//!   ├─ stream 1   client: hello                        node: hello, or a rejection
-//!   │             client: frames of requests           node: frames of responses, in any order, and leader changes
-//!   ├─ stream 2…  client: one WatchRequest             node: frames of changes in order of revisions
-//!   └─ close      a code ([`close`]) and a text
+//!   a connection, ALPN "quorate-client/1"
+//!   client: hello, which names the purpose         node: hello, or a rejection
+//!   ├─ for requests   client: frames of requests   node: frames of responses, in any order, and other messages
+//!   └─ for a watch    client: one WatchRequest     node: frames of changes in order of revisions
 //!
 //!   hello   "Qc" │ version u8 │ 0 │ length u16 LE │ body          never changes
 //!   frame   length u32 LE │ body                                  the body is encoded by `consensus_api::codec`
 //! ```
 //!
-//! All requests share one stream, because a stream costs more than a request. Each side batches waiting messages
-//! into the next frame, so frames grow under load and a single request is sent at once. A response carries its
-//! request's id, which is unique among the outstanding requests of the connection.
+//! All requests of a client share one connection. Each side batches waiting messages into the next frame, so frames
+//! grow under load and a single request is sent at once. A response carries its request's id, which is unique among the
+//! outstanding requests of the connection. Each watch has a connection of its own, so its data never lies ahead of a
+//! response.
 //!
-//! A node accepts at most [`Welcome::window`] outstanding requests and stops reading beyond that; QUIC's flow control
+//! A node accepts at most [`Welcome::window`] outstanding requests and stops reading beyond that; TCP's flow control
 //! then slows the client down. An oversized or malformed frame closes the connection with a reason.
 
 mod frame;
 pub mod hello;
 
 pub use frame::{FRAME_BYTES_MAX, FrameError, FrameReader, append_frame};
-pub use hello::{ClientHello, HelloError, HelloRejection, Leader, ServerHello, Welcome};
+pub use hello::{ClientHello, HelloError, HelloRejection, Leader, Purpose, ServerHello, Welcome};
 
 use consensus_api::Data;
 use serde::{Deserialize, Serialize};
@@ -34,7 +34,10 @@ use crate::{Change, Item, KeyRange, Reply, ScanPage};
 /// The protocol's name in the TLS handshake.
 pub const ALPN: &[u8] = b"quorate-client/1";
 /// The version of hellos and frames.
-pub const PROTOCOL_VERSION: u8 = 5;
+pub const PROTOCOL_VERSION: u8 = 6;
+/// The maximum size of a TLS record in bytes. A record can be read only once it is complete, so on a slow link a large
+/// record would make its sender seem silent.
+pub const RECORD_BYTES_MAX: usize = 4 << 10;
 /// The maximum number of requests in a frame.
 pub const FRAME_REQUESTS_MAX: usize = 4096;
 /// The maximum memory, in bytes, that the requests of a frame may use, as measured by [`Request::bytes`].
@@ -43,28 +46,13 @@ pub const REQUESTS_BYTES_MAX: usize = 2 * FRAME_BYTES_MAX;
 /// cluster keeps this many replies, and a client allocates no number beyond the span.
 pub const SESSION_NUMBERS_MAX: u64 = 4096;
 
-/// Codes with which a connection is closed.
-pub mod close {
-    /// The connection is no longer needed.
-    pub const DONE: u32 = 0;
-    /// The hello was rejected, or its credentials have become invalid.
-    pub const REJECTED: u32 = 1;
-    /// A frame was invalid or too large, or did not arrive in time.
-    pub const BAD_FRAME: u32 = 2;
-    /// The node is stopping. Outstanding writes may have been applied.
-    pub const STOPPING: u32 = 3;
-    /// The client has read nothing for too long, and its unsent responses hold the node's memory. The node also resets
-    /// a watch's stream with this code; the watch can then resume.
-    pub const SLOW_READER: u32 = 4;
-}
-
 /// A frame of requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Requests {
     /// The time in milliseconds after which the node should fail the requests. The node also has its own limit.
     pub timeout_ms: u32,
     /// The requests: at most [`FRAME_REQUESTS_MAX`], with a total of at most [`REQUESTS_BYTES_MAX`] bytes. A
-    /// frame without requests gets no response; a client sends it to see whether the node acknowledges packets.
+    /// frame without requests is a probe, to which the node responds with [`ServerMessage::Alive`].
     pub requests: Vec<ClientRequest>,
 }
 
@@ -119,6 +107,14 @@ pub enum ServerMessage {
     Responses(Vec<ClientResponse>),
     /// The leader has changed.
     Leader(Leader),
+    /// The node is running and reads this connection. It says so after a probe, while a frame is arriving, and when it
+    /// is no longer busy.
+    Alive,
+    /// Until its next [`ServerMessage::Alive`], the node may leave probes unread: the connection has reached a limit, or
+    /// is delivering a large frame.
+    Busy,
+    /// The node closes the connection for this reason. Outstanding writes may have been applied.
+    Closed(String),
 }
 
 /// A response with the id of its request.
@@ -153,7 +149,7 @@ pub struct Failure {
     pub message: String,
 }
 
-/// The only frame that a client sends on a watch's stream.
+/// The only frame that a client sends on a watch's connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WatchRequest {
     /// The keys to watch.
@@ -162,7 +158,7 @@ pub struct WatchRequest {
     pub from: Option<WatchPosition>,
 }
 
-/// A frame on a watch's stream.
+/// A frame that a node sends on a watch's connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WatchEvent {
     /// The watch has started. This is the first event.

@@ -16,7 +16,7 @@ pub const DEFAULT_ENDPOINTS: &str = "127.0.0.1:8001,127.0.0.1:8002,127.0.0.1:800
 // This struct has no doc comment, because clap would use it to describe each command that has these flags.
 #[derive(Args, Clone, Debug)]
 pub struct Connection {
-    /// HTTP addresses of nodes (by default port 8000 + id; not the QUIC ports 7000 + id)
+    /// HTTP addresses of nodes (by default port 8000 + id; not the peer ports 7000 + id)
     #[arg(
         long,
         global = true,

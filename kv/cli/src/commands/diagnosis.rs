@@ -1,7 +1,7 @@
 //! Diagnoses a failed request whose error does not give the cause: a wrong port, a removed node, or too few voters.
 //!
 //! ```text
-//!   no endpoint can be reached ──▶ probe each with QUIC   ──▶ the endpoint is a node's QUIC port
+//!   no endpoint can be reached ──▶ probe each with QUIC   ──▶ the endpoint is a node's port for peers
 //!   404, but not from a node   ──▶ GET /version at each   ──▶ the endpoint serves etcd's API, or something else
 //!   no leader, no response     ──▶ GET /v1/status at each ─┬▶ the node is not a member: it was removed
 //!                                                          └▶ fewer voters than a quorum respond
@@ -14,7 +14,7 @@ use futures_util::future::join_all;
 use hyper::Method;
 use kv_client::HttpError;
 use kv_client::protocol::missing_quorum;
-use kv_client::protocol::{ErrorCode, StatusReply};
+use kv_client::protocol::{ErrorCode, NATIVE_PORT, StatusReply};
 use serde_json::Value;
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
@@ -48,6 +48,7 @@ pub(crate) async fn explain(error: HttpError, connection: &Connection) -> CliErr
 pub(crate) async fn wrong_port(error: &HttpError, endpoints: &[String], connection: &Connection) -> Option<String> {
     match error {
         HttpError::Unreachable { .. } => quic_port(endpoints).await,
+        HttpError::Api { message, .. } if message == NATIVE_PORT => quic_port(endpoints).await,
         _ if is_from_other_server(error) => other_server(endpoints, connection).await,
         _ => None,
     }
@@ -82,7 +83,7 @@ async fn quic_port(endpoints: &[String]) -> Option<String> {
             let (host, port) = address.rsplit_once(':')?;
             let http = port.parse::<u16>().ok()?.saturating_add(1000);
             return Some(format!(
-                "{address} is the port of a node for peers and the Rust client (QUIC); use its HTTP port, by default 1000 \
+                "{address} is the port of a node for peers and the Rust client; use its HTTP port, by default 1000 \
                  higher: --endpoints {host}:{http}"
             ));
         }

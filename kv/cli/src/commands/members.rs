@@ -68,7 +68,7 @@ pub(crate) async fn run(arguments: MembersArgs, context: &CommandContext) -> Res
             let priority = if has_priorities { format!("\t{}", member.priority) } else { String::new() };
             format!("{}\t{http}\t{}\t{role}\t{behind}{priority}", member.id, member.address)
         };
-        let header = format!("node\thttp\tquic\trole\tbehind{}", if has_priorities { "\tpriority" } else { "" });
+        let header = format!("node\thttp\tpeer\trole\tbehind{}", if has_priorities { "\tpriority" } else { "" });
         table(std::iter::once(header).chain(members.members.iter().map(row)))
     })
 }

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::{Semaphore, mpsc};
 
+use super::dial::Dialer;
 use super::driver::Driver;
 use super::error::ClientError;
 use super::request_tracker::RequestTracker;
 use super::{Client, Inner};
 use crate::Credentials;
 use crate::backoff::random;
-use crate::quic::Dialer;
 use crate::tls::{ClientTls, TlsFiles};
 
 /// The default request timeout.
@@ -141,12 +141,13 @@ impl ClientBuilder {
         let seed = random();
         let tracker = RequestTracker::new(self.session_ttl, seed);
         let (driver, events, mut status) =
-            Driver::new(dialer, self.endpoints.clone(), self.follows_leader, tracker, seed);
+            Driver::new(dialer.clone(), self.endpoints.clone(), self.follows_leader, tracker, seed);
         let (submissions, submitted) = mpsc::unbounded_channel();
         let watches = driver.watches();
         tokio::spawn(driver.run(submitted, events));
         let client = Client {
             inner: Arc::new(Inner {
+                dialer,
                 submissions,
                 status: status.clone(),
                 watches,

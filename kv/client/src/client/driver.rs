@@ -14,21 +14,21 @@
 
 mod dialing;
 
+use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use consensus_api::{ClusterId, SeededRandom};
 use kv_api::SessionId;
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot, watch};
 
 use super::clock;
+use super::dial::Dialer;
 use super::error::ClientError;
 use super::link::{Link, LinkEvent};
 use super::liveness::{Expected, StallTolerance};
 use super::request_tracker::{LinkId, Outcome, RequestKind, RequestTracker, Waiter};
-use crate::quic::Dialer;
-use crate::wire::{Leader, Response, append_frame};
+use crate::wire::{Leader, Response, ServerMessage, append_frame};
 use dialing::Attempt;
 
 /// How long a running node may leave all requests outstanding, beyond four times its usual wait.
@@ -58,10 +58,18 @@ pub(super) struct Submission {
     pub(super) caller: Caller,
 }
 
+/// The node of the active link, to which watches connect as well.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ActiveNode {
+    pub(super) link: LinkId,
+    pub(super) target: SocketAddr,
+    pub(super) cluster: ClusterId,
+}
+
 /// The part of the driver's state that the rest of the client can observe.
 #[derive(Clone, Debug, Default)]
 pub(super) struct DriverStatus {
-    pub(super) connection: Option<quinn::Connection>,
+    pub(super) connection: Option<ActiveNode>,
     /// The open session.
     pub(super) session: Option<SessionId>,
     /// Why the last attempt to connect failed. The next success clears it.
@@ -101,7 +109,7 @@ pub(super) struct Driver {
     /// The total time that the machine was suspended, as last read.
     suspended: Duration,
     random: SeededRandom,
-    events: mpsc::Sender<(LinkId, LinkEvent)>,
+    events: mpsc::Sender<LinkEvent>,
     status: watch::Sender<DriverStatus>,
 }
 
@@ -112,7 +120,7 @@ impl Driver {
         follows_leader: bool,
         tracker: RequestTracker<Caller>,
         seed: u64,
-    ) -> (Driver, mpsc::Receiver<(LinkId, LinkEvent)>, watch::Receiver<DriverStatus>) {
+    ) -> (Driver, mpsc::Receiver<LinkEvent>, watch::Receiver<DriverStatus>) {
         let (events, receiver) = mpsc::channel(EVENTS_MAX);
         let (status, seen) = watch::channel(DriverStatus::default());
         let now = Instant::now();
@@ -154,7 +162,7 @@ impl Driver {
     pub(super) async fn run(
         mut self,
         mut submissions: mpsc::UnboundedReceiver<Submission>,
-        mut events: mpsc::Receiver<(LinkId, LinkEvent)>,
+        mut events: mpsc::Receiver<LinkEvent>,
     ) {
         let mut taken = Vec::with_capacity(SUBMISSIONS_MAX);
         let mut timer = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
@@ -204,7 +212,6 @@ impl Driver {
         self.deliver_outcomes();
         self.status.send_replace(DriverStatus::default());
         (self.active, self.draining, self.attempt) = (None, Vec::new(), None);
-        self.dialer.flush().await;
     }
 
     /// Tells the tracker how long the machine was suspended, because the session ages in that time.
@@ -264,7 +271,7 @@ impl Driver {
                 // Sizes are checked on submission. A request that still fails must not be retried forever.
                 tracing::error!(%error, "requests cannot be encoded");
             }
-            permit.send(Bytes::from(frame));
+            permit.send(frame);
         }
         false
     }
@@ -279,15 +286,14 @@ impl Driver {
         self.status.send_if_modified(|status| std::mem::replace(&mut status.session, session) != session);
     }
 
-    fn on_link_event(&mut self, link: LinkId, message: LinkEvent) {
+    fn on_link_event(&mut self, link: LinkId, message: ServerMessage) {
         let now = Instant::now();
         let is_active = self.active.as_ref().is_some_and(|active| active.id == link);
+        if let Some(sender) = self.active.iter_mut().chain(&mut self.draining).find(|known| known.id == link) {
+            sender.liveness.on_message(&message, now);
+        }
         match message {
-            LinkEvent::Responses(responses) => {
-                let mut links = self.active.iter_mut().chain(&mut self.draining);
-                if let Some(responding) = links.find(|known| known.id == link) {
-                    responding.liveness.on_response(now);
-                }
+            ServerMessage::Responses(responses) => {
                 let mut failing = false;
                 for response in responses {
                     failing |=
@@ -302,12 +308,12 @@ impl Driver {
                     active.is_refusing = failing;
                 }
             }
-            LinkEvent::Leader(leader) if is_active => {
+            ServerMessage::Leader(leader) if is_active => {
                 self.set_leader(leader);
                 self.leader_due = now;
             }
-            LinkEvent::Leader(_) => {}
-            LinkEvent::Lost(reason) => {
+            ServerMessage::Leader(_) | ServerMessage::Alive | ServerMessage::Busy => {}
+            ServerMessage::Closed(reason) => {
                 tracing::debug!(reason, "link lost");
                 self.tracker.on_link_lost(link, &format!("the connection was lost: {reason}"));
                 self.draining.retain(|draining| draining.id != link);
@@ -329,9 +335,9 @@ fn expected(tracker: &RequestTracker<Caller>, watches: &Arc<Notify>, link: &Link
 }
 
 /// Waits until the writer accepts a frame; waits forever if there is no writer.
-async fn writer_ready(writer: Option<mpsc::Sender<Bytes>>) {
+async fn writer_ready(writer: Option<mpsc::Sender<Vec<u8>>>) {
     match writer {
-        // If the link is lost, `LinkEvent::Lost` wakes the driver instead.
+        // If the link is lost, `ServerMessage::Closed` wakes the driver instead.
         Some(writer) => match writer.reserve().await {
             Ok(_) => {}
             Err(_) => std::future::pending().await,

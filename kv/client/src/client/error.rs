@@ -60,7 +60,7 @@ pub enum ClientError {
         /// The node's explanation.
         message: String,
     },
-    /// The node or the connection had no capacity for another watch within the request timeout.
+    /// The node had no capacity for another watch within the request timeout.
     #[error("{message}")]
     TooManyWatches {
         /// Which limit was reached.

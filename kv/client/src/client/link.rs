@@ -3,32 +3,23 @@
 //! The writer holds at most one frame in advance. Requests that arrive during a write accumulate in the driver and
 //! share the next frame.
 
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use bytes::Bytes;
-use quinn::{Connection, RecvStream, SendStream};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
-use super::liveness::{Liveness, StallTolerance, Traffic};
+use super::dial::{Connected, Dialed, Stream, describe};
+use super::liveness::{Liveness, StallTolerance};
 use super::request_tracker::LinkId;
-use crate::quic::Dialed;
-use crate::wire::{
-    ClientResponse, FrameError, FrameReader, Leader, Requests, ServerMessage, Welcome, append_frame, close,
-};
+use crate::wire::{FrameReader, Leader, Requests, ServerMessage, Welcome, append_frame};
 
-/// The maximum number of stream chunks to read at once.
-const CHUNKS_MAX: usize = 64;
-
-/// An event of a link.
-#[derive(Debug)]
-pub(super) enum LinkEvent {
-    Responses(Vec<ClientResponse>),
-    /// The leader has changed.
-    Leader(Leader),
-    /// The connection is lost.
-    Lost(String),
-}
+/// A message from the node of a link. A lost connection appears as [`ServerMessage::Closed`].
+pub(super) type LinkEvent = (LinkId, ServerMessage);
 
 /// A connected node. Dropping the link closes the connection.
 #[derive(Debug)]
@@ -37,13 +28,16 @@ pub(super) struct Link {
     /// The address that was dialed.
     pub(super) address: String,
     pub(super) welcome: Welcome,
-    pub(super) connection: Connection,
+    /// The address that `address` has resolved to.
+    pub(super) target: SocketAddr,
     pub(super) liveness: Liveness,
     /// Whether the last responses said that the node cannot serve requests.
     pub(super) is_refusing: bool,
     /// Whether the node was the leader, and has known no leader since.
     pub(super) has_stepped_down: bool,
-    writer: mpsc::Sender<Bytes>,
+    /// The number of reads that have returned bytes, even if they complete no frame.
+    reads: Arc<AtomicU64>,
+    writer: mpsc::Sender<Vec<u8>>,
     tasks: [AbortHandle; 2],
 }
 
@@ -52,43 +46,49 @@ impl Link {
         id: LinkId,
         address: String,
         dialed: Dialed,
-        events: mpsc::Sender<(LinkId, LinkEvent)>,
+        events: mpsc::Sender<LinkEvent>,
         now: Instant,
     ) -> Link {
-        let Dialed { connection, send, receive, welcome } = dialed;
-        let (writer, frames) = mpsc::channel(1);
+        let (Connected { stream, target, round_trip }, welcome) = dialed;
+        let ((receive, send), (writer, frames)) = (tokio::io::split(stream), mpsc::channel(1));
+        let reads = Arc::new(AtomicU64::new(0));
         let tasks = [
             tokio::spawn(write(send, frames)).abort_handle(),
-            tokio::spawn(read(id, connection.clone(), receive, events)).abort_handle(),
+            tokio::spawn(read(id, receive, reads.clone(), events)).abort_handle(),
         ];
-        let liveness = Liveness::new(connection.rtt(), now);
-        Link { id, address, welcome, connection, liveness, is_refusing: false, has_stepped_down: false, writer, tasks }
+        let liveness = Liveness::new(round_trip, now);
+        Link {
+            id,
+            address,
+            welcome,
+            target,
+            liveness,
+            is_refusing: false,
+            has_stepped_down: false,
+            reads,
+            writer,
+            tasks,
+        }
     }
 
-    /// Sends a probe, or checks whether a datagram has arrived since the last probe.
+    /// Sends a probe, or checks whether any bytes have arrived since the last probe.
     pub(super) fn check_liveness(&mut self, tolerance: &mut StallTolerance, now: Instant) {
-        let stats = self.connection.stats();
-        let traffic = Traffic {
-            received_datagrams: stats.udp_rx.datagrams,
-            sent_frames: stats.frame_tx.stream + stats.frame_tx.ping,
-            round_trip: stats.path.rtt,
-        };
         let mut probe = Vec::new();
-        if self.liveness.check(traffic, tolerance, now)
+        if self.liveness.check(self.reads.load(Ordering::Relaxed), tolerance, now)
             && append_frame(&Requests { timeout_ms: 0, requests: Vec::new() }, &mut probe).is_ok()
         {
-            // If the writer is busy, its frame serves as the probe.
-            let _ = self.writer.try_send(probe.into());
+            // If the writer is blocked, a running node is acknowledging the earlier frames or has said that it is busy.
+            let _ = self.writer.try_send(probe);
         }
     }
 
     /// Reserves the writer's next frame if it is free.
-    pub(super) fn try_reserve(&self) -> Option<mpsc::Permit<'_, Bytes>> {
+    pub(super) fn try_reserve(&self) -> Option<mpsc::Permit<'_, Vec<u8>>> {
         self.writer.try_reserve().ok()
     }
 
     /// Returns a handle with which to wait until the writer accepts a frame.
-    pub(super) fn writer(&self) -> mpsc::Sender<Bytes> {
+    pub(super) fn writer(&self) -> mpsc::Sender<Vec<u8>> {
         self.writer.clone()
     }
 
@@ -108,56 +108,43 @@ impl Drop for Link {
         for task in &self.tasks {
             task.abort();
         }
-        self.connection.close(close::DONE.into(), b"");
     }
 }
 
-async fn write(mut stream: SendStream, mut frames: mpsc::Receiver<Bytes>) {
+async fn write(mut stream: WriteHalf<Stream>, mut frames: mpsc::Receiver<Vec<u8>>) {
     while let Some(frame) = frames.recv().await {
         // On an error just stop: the reader task finds the cause and reports it.
-        if stream.write_chunk(frame).await.is_err() {
+        if stream.write_all(&frame).await.is_err() || stream.flush().await.is_err() {
             return;
         }
     }
 }
 
-async fn read(link: LinkId, connection: Connection, mut stream: RecvStream, events: mpsc::Sender<(LinkId, LinkEvent)>) {
-    let reason = match read_all(link, &mut stream, &events).await {
-        // The connection's close reason says more than the end of the stream.
-        Ok(()) => match tokio::time::timeout(std::time::Duration::from_millis(100), connection.closed()).await {
-            Ok(reason) => reason.to_string(),
-            Err(_) => "the node closed the stream".to_owned(),
-        },
-        Err(error) => {
-            connection.close(close::BAD_FRAME.into(), error.to_string().as_bytes());
-            error.to_string()
-        }
-    };
-    // The driver may have stopped.
-    let _ = events.send((link, LinkEvent::Lost(reason))).await;
-}
-
-/// Returns when the stream ends. Fails if the node sends something invalid.
-async fn read_all(
-    link: LinkId,
-    stream: &mut RecvStream,
-    events: &mpsc::Sender<(LinkId, LinkEvent)>,
-) -> Result<(), FrameError> {
+/// Passes the node's messages to the driver, until the connection ends or the driver has stopped.
+async fn read(link: LinkId, mut stream: ReadHalf<Stream>, reads: Arc<AtomicU64>, events: mpsc::Sender<LinkEvent>) {
     let mut frames = FrameReader::new();
-    let mut chunks = [const { Bytes::new() }; CHUNKS_MAX];
-    while let Ok(Some(count)) = stream.read_chunks(&mut chunks).await {
-        for chunk in &mut chunks[..count] {
-            frames.push(&std::mem::take(chunk));
-        }
-        while let Some(message) = frames.next_message()? {
-            let message = match message {
-                ServerMessage::Responses(responses) => LinkEvent::Responses(responses),
-                ServerMessage::Leader(leader) => LinkEvent::Leader(leader),
-            };
-            if events.send((link, message)).await.is_err() {
-                return Ok(());
-            }
+    loop {
+        let message = next_message(&mut stream, &mut frames, &reads).await;
+        let message = message.unwrap_or_else(|error| ServerMessage::Closed(describe(&error)));
+        let is_last = matches!(message, ServerMessage::Closed(_));
+        if events.send((link, message)).await.is_err() || is_last {
+            return;
         }
     }
-    Ok(())
+}
+
+async fn next_message(
+    stream: &mut ReadHalf<Stream>,
+    frames: &mut FrameReader,
+    reads: &AtomicU64,
+) -> io::Result<ServerMessage> {
+    loop {
+        if let Some(message) = frames.next_message().map_err(io::Error::other)? {
+            return Ok(message);
+        }
+        if stream.read_buf(frames.space()).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        reads.fetch_add(1, Ordering::Relaxed);
+    }
 }

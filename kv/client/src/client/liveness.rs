@@ -1,13 +1,14 @@
 //! Decides whether a node is silent, as opposed to slow. This module does no I/O and reads no clock.
 //!
-//! A running node acknowledges every QUIC packet within a round trip, however long its requests take. A node that was
-//! killed, paused or partitioned from the client acknowledges nothing. So when a response is overdue, the client sends
-//! a probe, which is a frame without requests. The node is silent if no datagram arrives for three round trips.
+//! When a response is overdue, the client sends a probe, which is a frame without requests. A running node responds to
+//! it within a round trip, however long its requests take, unless it has said that it is busy. A node that is paused or
+//! partitioned from the client sends nothing. The node is silent if no byte arrives for three round trips. TCP's own
+//! acknowledgements prove nothing, because the kernel sends them for a paused process too.
 //!
 //! ```text
-//!   quiet ── a response is overdue ──▶ probe ── no datagram in three checks ──▶ silent
-//!     ▲                                  │                                        │
-//!     └────────── any datagram ──────────┴────────────────────────────────────────┘
+//!   quiet ── a response is overdue ──▶ probe ── no byte in three checks ──▶ silent
+//!     ▲                                  │                                    │
+//!     └──────────── any byte ────────────┴────────────────────────────────────┘
 //! ```
 //!
 //! A busy machine can stall a node, which then seems silent. [`StallTolerance`] keeps the client from leaving such a
@@ -15,27 +16,21 @@
 
 use std::time::{Duration, Instant};
 
-/// The time between two checks, beyond a round trip. It covers the node's delayed acknowledgement and its scheduling.
+use crate::wire::ServerMessage;
+
+/// The time between two checks, beyond a round trip. It covers the scheduling of the node's threads.
 const CHECK_MARGIN: Duration = Duration::from_millis(5);
-/// The number of checks without a datagram after which a node is silent. QUIC repeats a lost probe within this time.
+/// The number of checks without a byte after which a node is silent.
 /// Checks are counted, and not their time, because a stall of the client itself must not count against the node.
 const MISSED_CHECKS: u32 = 3;
-/// The maximum time between probes. A connection that carries only watches is probed at this interval.
+/// The maximum time between probes, unless responses usually take longer. A client that only watches sends probes at
+/// this interval.
 const PROBE_INTERVAL_MAX: Duration = Duration::from_millis(100);
 /// The longest silence that counts as a stall. It is the default election timeout, after which the cluster itself
 /// replaces a leader.
 const STALL_MAX: Duration = Duration::from_millis(500);
 /// The time in which the tolerance for stalls halves.
 const TOLERANCE_HALF_LIFE: Duration = Duration::from_secs(10);
-
-/// The counters and the round trip time of a connection.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Traffic {
-    pub(super) received_datagrams: u64,
-    /// The number of sent frames that the node must acknowledge.
-    pub(super) sent_frames: u64,
-    pub(super) round_trip: Duration,
-}
 
 /// What the client expects from a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,10 +41,10 @@ pub(super) enum Expected {
     Responses,
 }
 
-/// A probe after which no datagram has arrived.
+/// A probe after which no byte has arrived.
 #[derive(Debug)]
 struct Probe {
-    before: Traffic,
+    reads_before: u64,
     check_due: Instant,
     missed_checks: u32,
     is_silent: bool,
@@ -62,23 +57,55 @@ pub(super) struct Liveness {
     waiting_since: Instant,
     /// The moving average of the time until the next response. It starts at the round trip time.
     usual_wait: Duration,
+    /// The moving average of the time in which the node responds to a probe.
+    round_trip: Duration,
+    /// Whether `waiting_since` is the time of a request, so that the wait for its response covers a round trip.
+    is_first_wait: bool,
+    /// Whether the node has said that it may not read probes.
+    is_busy: bool,
     probed_at: Instant,
     probe: Option<Probe>,
 }
 
 impl Liveness {
     pub(super) fn new(round_trip: Duration, now: Instant) -> Liveness {
-        Liveness { waiting_since: now, usual_wait: round_trip, probed_at: now, probe: None }
+        Liveness {
+            waiting_since: now,
+            usual_wait: round_trip,
+            round_trip,
+            is_first_wait: false,
+            is_busy: false,
+            probed_at: now,
+            probe: None,
+        }
     }
 
     /// Records that the client has begun to wait for responses.
     pub(super) fn start_waiting(&mut self, now: Instant) {
-        self.waiting_since = now;
+        (self.waiting_since, self.is_first_wait) = (now, true);
     }
 
-    pub(super) fn on_response(&mut self, now: Instant) {
-        self.usual_wait = (self.usual_wait * 7 + self.waited(now)) / 8;
-        self.waiting_since = now;
+    pub(super) fn on_message(&mut self, message: &ServerMessage, now: Instant) {
+        match message {
+            ServerMessage::Responses(_) => self.on_response(now),
+            ServerMessage::Alive => {
+                // After a silence, the time would measure a stall.
+                if !std::mem::take(&mut self.is_busy) && self.probe.is_some() && !self.is_silent() {
+                    self.round_trip = average(self.round_trip, now.saturating_duration_since(self.probed_at));
+                }
+            }
+            ServerMessage::Busy => self.is_busy = true,
+            ServerMessage::Leader(_) | ServerMessage::Closed(_) => {}
+        }
+    }
+
+    fn on_response(&mut self, now: Instant) {
+        let waited = self.waited(now);
+        // A handshake with an overloaded node overestimates the round trip, and a fast node gets no probes.
+        if std::mem::take(&mut self.is_first_wait) && waited < self.round_trip {
+            self.round_trip = average(self.round_trip, waited);
+        }
+        (self.usual_wait, self.waiting_since) = (average(self.usual_wait, waited), now);
     }
 
     /// Returns how long the client has been waiting for the next response.
@@ -110,34 +137,36 @@ impl Liveness {
             (None, Expected::Nothing) => None,
             (None, Expected::Changes) => Some(since + PROBE_INTERVAL_MAX),
             (None, Expected::Responses) => {
-                Some(since + self.waited(since).max(2 * self.usual_wait).clamp(CHECK_MARGIN, PROBE_INTERVAL_MAX))
+                Some(since + self.waited(since).clamp(CHECK_MARGIN, PROBE_INTERVAL_MAX).max(2 * self.usual_wait))
             }
         }
     }
 
-    /// Starts a probe, or checks the current probe. Returns whether the caller must send a probe.
-    pub(super) fn check(&mut self, traffic: Traffic, tolerance: &mut StallTolerance, now: Instant) -> bool {
-        let check_due = now + traffic.round_trip + CHECK_MARGIN;
+    /// Starts a probe, or checks the current probe against the number of `reads` that have returned bytes. Returns whether the caller must send a probe.
+    pub(super) fn check(&mut self, reads: u64, tolerance: &mut StallTolerance, now: Instant) -> bool {
+        let check_due = now + self.round_trip + CHECK_MARGIN;
         let Some(probe) = &mut self.probe else {
-            self.probe = Some(Probe { before: traffic, check_due, missed_checks: 0, is_silent: false });
+            self.probe = Some(Probe { reads_before: reads, check_due, missed_checks: 0, is_silent: false });
             self.probed_at = now;
             return true;
         };
         let silence = now.saturating_duration_since(self.probed_at);
-        if traffic.received_datagrams > probe.before.received_datagrams {
+        if reads > probe.reads_before {
             if probe.is_silent {
                 tolerance.on_silence_ended(silence, now);
             }
             self.probe = None;
             return false;
         }
-        // Flow control holds the probe back if an overloaded node has stopped reading. The node then has nothing to
-        // acknowledge until QUIC's next keep-alive packet.
-        probe.missed_checks += u32::from(traffic.sent_frames > probe.before.sent_frames);
+        probe.missed_checks += u32::from(!self.is_busy);
         probe.is_silent |= probe.missed_checks >= MISSED_CHECKS && silence >= tolerance.at(now);
         probe.check_due = check_due;
         false
     }
+}
+
+fn average(so_far: Duration, sample: Duration) -> Duration {
+    (so_far * 7 + sample) / 8
 }
 
 /// The silence that the client tolerates because nodes have stalled recently: twice the last stall that it took for a
@@ -173,23 +202,16 @@ mod tests {
     struct Harness {
         liveness: Liveness,
         tolerance: StallTolerance,
-        traffic: Traffic,
+        reads: u64,
+        probes: u64,
         now: Instant,
-        /// Whether flow control holds probes back.
-        is_blocked: bool,
     }
 
     impl Harness {
         fn new(round_trip_ms: u32) -> Harness {
-            let (now, traffic) =
-                (Instant::now(), Traffic { round_trip: round_trip_ms * MILLISECOND, ..Traffic::default() });
-            Harness {
-                liveness: Liveness::new(Duration::ZERO, now),
-                tolerance: StallTolerance::default(),
-                traffic,
-                now,
-                is_blocked: false,
-            }
+            let now = Instant::now();
+            let liveness = Liveness { round_trip: round_trip_ms * MILLISECOND, ..Liveness::new(Duration::ZERO, now) };
+            Harness { liveness, tolerance: StallTolerance::default(), reads: 0, probes: 0, now }
         }
 
         /// Lets time pass, and returns after how many milliseconds the node was first found silent.
@@ -198,11 +220,10 @@ mod tests {
             for elapsed_ms in 1..=duration_ms {
                 self.now += MILLISECOND;
                 if acknowledges {
-                    self.traffic.received_datagrams = self.traffic.sent_frames;
+                    self.reads = self.probes;
                 }
                 if self.liveness.next_check(Expected::Responses).is_some_and(|due| due <= self.now) {
-                    let probes = self.liveness.check(self.traffic, &mut self.tolerance, self.now);
-                    self.traffic.sent_frames += u64::from(probes && !self.is_blocked);
+                    self.probes += u64::from(self.liveness.check(self.reads, &mut self.tolerance, self.now));
                 }
                 silent_after_ms = silent_after_ms.or(self.liveness.is_silent().then_some(elapsed_ms));
             }
@@ -219,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_silent_after_three_round_trips_without_a_datagram() {
+    fn a_node_is_silent_after_three_round_trips_without_a_byte() {
         assert_eq!(Harness::new(0).run(1000, false), Some(20));
         assert_eq!(Harness::new(80).run(1000, false), Some(260));
     }
@@ -228,7 +249,7 @@ mod tests {
     fn a_slow_node_is_not_silent_and_gets_few_probes() {
         let mut harness = Harness::new(0);
         assert_eq!(harness.run(1000, true), None);
-        assert!(harness.traffic.sent_frames <= 15, "{:?}", harness.traffic);
+        assert!(harness.probes <= 15, "{}", harness.probes);
     }
 
     #[test]
@@ -236,18 +257,35 @@ mod tests {
         let mut harness = Harness::new(0);
         let mut probes = Vec::new();
         for _ in 0..100 {
-            harness.run(40, true);
+            harness.run(150, true);
             harness.liveness.on_response(harness.now);
-            probes.push(harness.traffic.sent_frames);
+            probes.push(harness.probes);
         }
         assert_eq!(probes[10], probes[99]);
     }
 
     #[test]
-    fn a_node_is_not_silent_while_flow_control_holds_the_probe_back() {
-        let mut harness = Harness { is_blocked: true, ..Harness::new(0) };
+    fn the_round_trip_follows_the_probes_and_falls_with_fast_responses() {
+        let mut harness = Harness::new(0);
+        for _ in 0..20 {
+            assert_eq!(harness.run(15, false), None);
+            harness.liveness.on_message(&ServerMessage::Alive, harness.now);
+            (harness.liveness.probe, harness.liveness.waiting_since) = (None, harness.now);
+        }
+        assert!((9 * MILLISECOND..=10 * MILLISECOND).contains(&harness.liveness.round_trip));
+        for _ in 0..20 {
+            harness.liveness.start_waiting(harness.now);
+            harness.liveness.on_response(harness.now);
+        }
+        assert!(harness.liveness.round_trip < MILLISECOND);
+    }
+
+    #[test]
+    fn a_node_is_not_silent_while_it_is_busy() {
+        let mut harness = Harness::new(0);
+        harness.liveness.on_message(&ServerMessage::Busy, harness.now);
         assert_eq!(harness.run(400, false), None);
-        harness.traffic.sent_frames += 1;
+        harness.liveness.on_message(&ServerMessage::Alive, harness.now);
         assert_eq!(harness.run(100, false), Some(15));
     }
 

@@ -1,13 +1,14 @@
-//! The client over QUIC: many concurrent requests on one connection, each write applied exactly once.
+//! The client of the native protocol: many concurrent requests on one connection, each write applied exactly once.
 //!
 //! ```text
-//!   put, get, txn … ──▶ window ──▶ driver: tracker ─▶ link ═══ QUIC ═══▶ the leader
+//!   put, get, txn … ──▶ window ──▶ driver: tracker ─▶ link ═══ TLS ═══▶ the leader
 //!                                    │  session, numbers, retries
-//!   watch ── its own stream ─────────┴──────────────── QUIC ═══▶ any node
+//!   watch ── its own connection ─────┴──────────────── TLS ═══▶ the node of the link
 //! ```
 
 mod builder;
 mod clock;
+mod dial;
 mod driver;
 mod error;
 mod id_map;
@@ -44,6 +45,7 @@ pub use watch::Watch;
 const CLOSED: &str = "the client was closed";
 
 struct Inner {
+    dialer: Arc<dial::Dialer>,
     submissions: mpsc::UnboundedSender<Submission>,
     status: seen::Receiver<DriverStatus>,
     watches: Weak<Notify>,
@@ -57,7 +59,7 @@ struct Inner {
 /// timeout expires. Concurrent requests have no order: await each request before sending the next if the order matters.
 /// Dropping a request's future does not undo a write that was sent.
 ///
-/// The client moves to another node if its node acknowledges no packet for three round trips and about 20 ms after a
+/// The client moves to another node if its node sends nothing for three round trips and about 20 ms after a
 /// response was due. A node that is only slow keeps its requests.
 ///
 /// The connection closes when the last clone and its watches are dropped. The session then expires after its TTL;

@@ -9,31 +9,33 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use futures_core::Stream;
 use kv_api::{Change, KeyRange};
-use quinn::{Connection, RecvStream};
+use tokio::io::AsyncReadExt;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
-use super::driver::DriverStatus;
+use super::dial::{DialError, Stream as TlsStream, describe};
+use super::driver::{ActiveNode, DriverStatus};
 use super::request_tracker::RETRY_BACKOFF;
 use super::{CLOSED, Client, ClientError};
 use crate::WatchPosition;
 use crate::backoff::random;
 use crate::protocol::ErrorCode;
-use crate::wire::{Failure, FrameReader, WatchEvent, WatchRequest, append_frame};
+use crate::wire::{Failure, FrameReader, HelloError, HelloRejection, WatchEvent, WatchRequest, append_frame};
 
 /// The maximum number of undelivered changes. At this limit the client stops reading the stream.
 const UNREAD_MAX: usize = 256;
+/// The time without a byte after which the watch's connection counts as lost. A node sends its progress every 5 s.
+const SILENCE_MAX: Duration = Duration::from_secs(15);
 
 /// A change with the position after it. An error is the last item.
 type WatchItem = Result<(Change, WatchPosition), ClientError>;
 
 /// A stream that delivers each change of a range once, in revision order; see [`Client::watch`]. It resumes
-/// automatically, at another node if necessary. A slow reader slows down only its own watch, for which
-/// the client buffers 256 changes and up to 4 MiB more.
+/// automatically, at another node if necessary. Each watch has its own connection, so a slow reader slows
+/// down only its own watch. The client buffers 256 changes and one frame for it.
 ///
 /// The stream ends when the client is closed, or after an error such as:
 ///
@@ -153,6 +155,21 @@ enum StreamEnd {
     Cancelled,
 }
 
+impl From<Failure> for StreamEnd {
+    fn from(Failure { code, message }: Failure) -> StreamEnd {
+        match code {
+            ErrorCode::TooBusy => StreamEnd::Full(message),
+            ErrorCode::NoLeader | ErrorCode::NoQuorum => StreamEnd::CutOff(message),
+            code if code.is_transient() => StreamEnd::Interrupted(message),
+            ErrorCode::TooLarge => StreamEnd::Failed(ClientError::TooLarge { message }),
+            ErrorCode::BadInput => StreamEnd::Failed(ClientError::BadInput { message }),
+            ErrorCode::Unauthenticated | ErrorCode::Forbidden => StreamEnd::Failed(ClientError::Denied { message }),
+            ErrorCode::OtherCluster => StreamEnd::Failed(ClientError::Incompatible { reason: message }),
+            _ => StreamEnd::Failed(ClientError::Unsupported { message }),
+        }
+    }
+}
+
 struct WatchTask {
     connections: watch::Receiver<DriverStatus>,
     /// Keeps the connection open.
@@ -176,20 +193,21 @@ impl WatchTask {
         let _registration = self.client.inner.watches.upgrade().inspect(|driver| driver.notify_one());
         let mut attempts = 0;
         loop {
-            let connection = match self.connection().await {
-                Some(Ok(connection)) => connection,
+            let node = match self.connection().await {
+                Some(Ok(node)) => node,
                 Some(Err(error)) => return self.fail(error).await,
                 None => return,
             };
             let before = self.position;
             let mut connections = self.connections.clone();
-            let is_replaced = |status: &DriverStatus| {
-                status.connection.as_ref().is_some_and(|active| active.stable_id() != connection.stable_id())
-            };
+            let is_replaced = |status: &DriverStatus| status.connection.is_some_and(|active| active.link != node.link);
             let end = tokio::select! {
-                end = self.read_stream(&connection) => end,
+                end = self.read_stream(node) => end,
                 // Follow the client at once: the old node may be silent, and then never ends the stream.
-                true = async { connections.wait_for(is_replaced).await.is_ok() } => continue,
+                is_open = async { connections.wait_for(is_replaced).await.is_ok() } => match is_open {
+                    true => continue,
+                    false => return,
+                },
             };
             // After progress, start again with the shortest delay.
             if self.position != before {
@@ -229,7 +247,7 @@ impl WatchTask {
     /// `start_timeout` and the last node denied access or was incompatible. For example, the node's cluster may have
     /// been restored from a backup of the original cluster, which is gone. A running watch fails at once if a node
     /// denies access.
-    async fn connection(&mut self) -> Option<Result<Connection, ClientError>> {
+    async fn connection(&mut self) -> Option<Result<ActiveNode, ClientError>> {
         loop {
             // A denial is newer than the watch if the watch has started, because each connection clears the failure.
             let has_started = self.started.is_none();
@@ -239,7 +257,7 @@ impl WatchTask {
             });
             if let Ok(decided) = timeout(self.start_timeout, decided).await {
                 let status = decided.ok()?;
-                return status.connection.clone().map(Ok).or(status.failure.clone().map(Err));
+                return status.connection.map(Ok).or(status.failure.clone().map(Err));
             }
             let failure = self.connections.borrow().failure.clone();
             if let Some(error @ (ClientError::Incompatible { .. } | ClientError::Denied { .. })) = failure {
@@ -267,49 +285,41 @@ impl WatchTask {
     }
 
     /// Delivers the changes of one stream. This method is cancel-safe.
-    async fn read_stream(&mut self, connection: &Connection) -> StreamEnd {
-        let mut stream = match timeout(self.start_timeout, self.open(connection)).await {
-            Ok(Ok(stream)) => stream,
-            Ok(Err(reason)) => return StreamEnd::Interrupted(reason),
-            // The stream limit must be the cause: an unresponsive node would have lost its connection by now.
-            Err(_) => {
-                let message =
-                    "this connection has reached the node's limit on watches; drop some, or use another client";
-                return StreamEnd::Failed(ClientError::TooManyWatches { message: message.to_owned() });
-            }
+    async fn read_stream(&mut self, node: ActiveNode) -> StreamEnd {
+        let mut stream = match self.open(node).await {
+            Ok(stream) => stream,
+            Err(end) => return end,
         };
         let mut frames = FrameReader::new();
         loop {
-            let chunk = tokio::select! {
-                chunk = stream.read_chunk(usize::MAX, true) => chunk,
-                () = self.changes.closed() => return StreamEnd::Cancelled,
-            };
-            match chunk {
-                Ok(Some(chunk)) => frames.push(&chunk.bytes),
-                Ok(None) => return StreamEnd::Interrupted("the node ended the watch".to_owned()),
+            match frames.next_message() {
+                Ok(Some(event)) => match self.on_event(event).await {
+                    Some(end) => return end,
+                    None => continue,
+                },
+                Ok(None) => {}
                 Err(error) => return StreamEnd::Interrupted(error.to_string()),
             }
-            loop {
-                let event = match frames.next_message() {
-                    Ok(Some(event)) => event,
-                    Ok(None) => break,
-                    Err(error) => return StreamEnd::Interrupted(error.to_string()),
-                };
-                if let Some(end) = self.on_event(event).await {
-                    return end;
-                }
+            match timeout(SILENCE_MAX, stream.read_buf(frames.space())).await {
+                Ok(Ok(1..)) => {}
+                Ok(Ok(0)) => return StreamEnd::Interrupted("the node ended the watch".to_owned()),
+                Ok(Err(error)) => return StreamEnd::Interrupted(describe(&error)),
+                Err(_) => return StreamEnd::Interrupted("the node sent no progress".to_owned()),
             }
         }
     }
 
-    async fn open(&self, connection: &Connection) -> Result<RecvStream, String> {
-        let (mut send, receive) = connection.open_bi().await.map_err(|error| error.to_string())?;
-        let request = WatchRequest { range: self.range.clone(), from: self.position };
-        let mut frame = Vec::new();
-        append_frame(&request, &mut frame).map_err(|error| error.to_string())?;
-        send.write_chunk(Bytes::from(frame)).await.map_err(|error| error.to_string())?;
-        send.finish().map_err(|error| error.to_string())?;
-        Ok(receive)
+    async fn open(&self, node: ActiveNode) -> Result<TlsStream, StreamEnd> {
+        let (request, mut frame) = (WatchRequest { range: self.range.clone(), from: self.position }, Vec::new());
+        append_frame(&request, &mut frame).map_err(|error| StreamEnd::Interrupted(error.to_string()))?;
+        self.client.inner.dialer.dial_watch(node.target, node.cluster, &frame).await.map_err(|error| match error {
+            DialError::Unavailable(failure) => failure.into(),
+            DialError::Hello(HelloError::Rejected(HelloRejection::Unauthenticated { message })) => {
+                StreamEnd::Failed(ClientError::Denied { message })
+            }
+            // The driver finds out whether all nodes have become incompatible.
+            error => StreamEnd::Interrupted(error.to_string()),
+        })
     }
 
     async fn on_event(&mut self, event: WatchEvent) -> Option<StreamEnd> {
@@ -341,16 +351,7 @@ impl WatchTask {
                 None
             }
             WatchEvent::Compacted { first } => Some(StreamEnd::Failed(ClientError::Compacted { first })),
-            WatchEvent::Failed(Failure { code, message }) => Some(match code {
-                ErrorCode::TooBusy => StreamEnd::Full(message),
-                ErrorCode::NoLeader | ErrorCode::NoQuorum => StreamEnd::CutOff(message),
-                code if code.is_transient() => StreamEnd::Interrupted(message),
-                ErrorCode::TooLarge => StreamEnd::Failed(ClientError::TooLarge { message }),
-                ErrorCode::BadInput => StreamEnd::Failed(ClientError::BadInput { message }),
-                ErrorCode::Unauthenticated | ErrorCode::Forbidden => StreamEnd::Failed(ClientError::Denied { message }),
-                ErrorCode::OtherCluster => StreamEnd::Failed(ClientError::Incompatible { reason: message }),
-                _ => StreamEnd::Failed(ClientError::Unsupported { message }),
-            }),
+            WatchEvent::Failed(failure) => Some(failure.into()),
         }
     }
 }

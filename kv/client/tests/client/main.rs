@@ -2,4 +2,4 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, unreachable_pub)]
 
 mod http;
-mod quic;
+mod native;

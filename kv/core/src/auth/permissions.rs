@@ -23,7 +23,7 @@ pub enum Need<'a> {
     Get(&'a [u8]),
     /// A scan or a watch of this range.
     Range(&'a KeyRange),
-    /// A write over HTTP or QUIC.
+    /// A write over HTTP or the native protocol.
     Write(&'a Request),
     /// A multi-version operation. Both branches of a transaction are checked.
     Op(&'a Op),

@@ -9,6 +9,8 @@
 //! Anonymous requests, which include health checks and metrics, have a [limit of their own](super::anonymous). Their
 //! connections stay idle, so they take nothing from users, and users cannot block them.
 //!
+//! A connection of the native protocol counts as one request from its hello until it closes, so it is never evicted.
+//!
 //! An HTTP/2 connection can have many concurrent requests. Its requests beyond [`OWN_REQUESTS`] count towards a limit
 //! that all connections share.
 

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use kv_api::protocol::{ErrorCode, HTTPS_REQUIRED};
+use kv_api::protocol::{ErrorCode, HTTPS_REQUIRED, NATIVE_PORT};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -26,12 +26,22 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
+/// What a port offers during the TLS handshake.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Protocol {
+    #[default]
+    Http1,
+    /// HTTP/2 and HTTP/1.1.
+    Http2,
+    Native,
+}
+
 /// The protocols that a port serves. The default is plain HTTP only.
 #[derive(Clone, Default)]
 pub(super) struct TlsPolicy {
     pub(super) certificates: Option<Certificates>,
     pub(super) is_required: bool,
-    pub(super) offers_http2: bool,
+    pub(super) protocol: Protocol,
 }
 
 impl std::fmt::Debug for TlsPolicy {
@@ -43,19 +53,24 @@ impl std::fmt::Debug for TlsPolicy {
 impl TlsPolicy {
     /// Waits for the first byte, and performs the TLS handshake if that byte starts one. Returns `None` if the
     /// connection is closed or rejected. The caller sets a timeout.
-    pub(super) async fn accept(&self, stream: TcpStream) -> Option<(Box<dyn Stream>, Caller)> {
+    pub(super) async fn accept(&self, mut stream: TcpStream) -> Option<(Box<dyn Stream>, Caller)> {
         let address = stream.peer_addr().ok()?.ip().to_canonical();
         let mut first = [0];
         stream.peek(&mut first).await.ok().filter(|read| *read == 1)?;
         let loaded = match &self.certificates {
             Some(certificates) if first == [HANDSHAKE_RECORD] => certificates.current(),
             _ if self.is_required => {
-                reject(stream, &https_required()).await;
+                let message = if self.protocol == Protocol::Native { NATIVE_PORT } else { HTTPS_REQUIRED };
+                close_with(&mut stream, bad_request(message).as_bytes()).await;
                 return None;
             }
             _ => return Some((Box::new(stream), Caller { address, certificate: None, is_encrypted: false })),
         };
-        let acceptor = if self.offers_http2 { &loaded.http2_acceptor } else { &loaded.acceptor };
+        let acceptor = match self.protocol {
+            Protocol::Http1 => &loaded.acceptor,
+            Protocol::Http2 => &loaded.http2_acceptor,
+            Protocol::Native => &loaded.native_acceptor,
+        };
         // Box the handshake future, so that it does not enlarge the future of a plain connection.
         match Box::pin(acceptor.accept(stream).into_fallible()).await {
             Ok(stream) => {
@@ -64,27 +79,27 @@ impl TlsPolicy {
                 let certificate = name.filter(|name| name.cluster() == loaded.node.name().cluster());
                 Some((Box::new(stream), Caller { address, certificate, is_encrypted: true }))
             }
-            Err((error, stream)) => {
+            Err((error, mut stream)) => {
                 tracing::debug!(%address, ?error, "TLS handshake failed");
                 // The alert was sent already.
-                reject(stream, "").await;
+                close_with(&mut stream, b"").await;
                 None
             }
         }
     }
 }
 
-fn https_required() -> String {
-    let body = serde_json::json!({ "error": ErrorCode::BadInput, "message": HTTPS_REQUIRED }).to_string();
+fn bad_request(message: &str) -> String {
+    let body = serde_json::json!({ "error": ErrorCode::BadInput, "message": message }).to_string();
     let head = "HTTP/1.1 400 Bad Request\r\ncontent-type: application/json\r\nconnection: close";
     format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len())
 }
 
-/// Sends `response`, and then discards the client's input for a while. Closing with unread data would reset the
+/// Sends `response`, and then discards the client's input for up to a second. Closing with unread data would reset the
 /// connection, and the client could miss the response (RFC 9112 §9.6).
-async fn reject(mut stream: TcpStream, response: &str) {
+pub async fn close_with(stream: &mut dyn Stream, response: &[u8]) {
     let closing = async {
-        stream.write_all(response.as_bytes()).await?;
+        stream.write_all(response).await?;
         stream.shutdown().await?;
         tokio::io::copy(&mut stream.take(LINGER_BYTES_MAX), &mut tokio::io::sink()).await
     };

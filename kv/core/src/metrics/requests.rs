@@ -9,10 +9,10 @@ use replica::Histogram;
 /// The front end that received a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Interface {
-    /// The native HTTP API.
+    /// The HTTP API.
     Http,
-    /// The client protocol over QUIC.
-    Quic,
+    /// The native protocol of the Rust client.
+    Native,
     /// etcd's API, as gRPC or JSON.
     Etcd,
 }
@@ -22,7 +22,7 @@ pub enum Interface {
 pub enum Operation {
     /// A read of one key, or a Range call of etcd's API.
     Get,
-    /// A read of a range over HTTP or QUIC.
+    /// A read of a range over HTTP or the native protocol.
     Scan,
     /// A write of one value.
     Put,
@@ -88,7 +88,7 @@ impl Default for RequestDurations {
     /// Creates the most common series up front. The other series appear with their first request.
     fn default() -> RequestDurations {
         let common = |interface| [Operation::Get, Operation::Put].map(|operation| (interface, operation, Outcome::Ok));
-        let series = [Interface::Http, Interface::Quic].into_iter().flat_map(common);
+        let series = [Interface::Http, Interface::Native].into_iter().flat_map(common);
         RequestDurations(Mutex::new(series.map(|series| (series, Histogram::default())).collect()))
     }
 }

@@ -1,4 +1,4 @@
-//! Executes the read-only transactions of HTTP and QUIC at this node alone.
+//! Executes the read-only transactions of HTTP and the native protocol at this node alone.
 
 use kv_api::{Command, Reply, Request, Txn};
 

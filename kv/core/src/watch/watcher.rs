@@ -1,4 +1,4 @@
-//! A watch that can resume after any change, even within a revision. HTTP and QUIC serve such watches.
+//! A watch that can resume after any change, even within a revision. HTTP and the native protocol serve such watches.
 //!
 //! The feed only signals when to read. The pages come from the state machine, because a revision may have more changes
 //! than a page can hold. An idle watch sends its progress, so that its client can resume from a recent revision.
@@ -20,7 +20,7 @@ use crate::error::Error;
 use crate::fairness::AccountPermit;
 use crate::limit::Limit;
 
-/// The maximum number of watchers per node, over HTTP and QUIC together.
+/// The maximum number of watchers per node, over HTTP and the native protocol together.
 pub const WATCHERS_MAX: usize = 1024;
 /// The minimum time between two reads of a watcher that has caught up, so that under load each read covers many
 /// revisions.

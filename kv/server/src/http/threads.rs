@@ -1,8 +1,7 @@
 //! The threads of the HTTP server.
 //!
-//! The engine and the connections to peers and Rust clients share the node's main thread, so that a request switches
-//! threads only for disk access. HTTP requests are parsed and encoded on separate threads, because a large request
-//! takes milliseconds.
+//! A large HTTP request takes milliseconds to parse and encode. So these threads steal work from each other, unlike the
+//! threads of the other ports.
 
 use std::io;
 

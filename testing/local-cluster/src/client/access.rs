@@ -15,8 +15,8 @@ pub(super) const SESSION_TTL: Duration = Duration::from_secs(60);
 /// A way in which a client talks to the service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Api {
-    /// The Rust client uses the QUIC client protocol.
-    Quic,
+    /// The Rust client uses the native protocol.
+    Native,
     /// The HTTP client has no session, so it never repeats a write that it may have sent.
     Http,
     /// The HTTP client writes in a session.
@@ -29,12 +29,12 @@ pub enum Api {
 
 impl Api {
     /// Every API.
-    pub const ALL: [Api; 5] = [Api::Quic, Api::Http, Api::HttpSession, Api::Etcd, Api::CommandLine];
+    pub const ALL: [Api; 5] = [Api::Native, Api::Http, Api::HttpSession, Api::Etcd, Api::CommandLine];
 
     /// Returns the name for reports.
     pub fn name(self) -> &'static str {
         match self {
-            Api::Quic => "Rust client",
+            Api::Native => "Rust client",
             Api::Http => "HTTP",
             Api::HttpSession => "HTTP in a session",
             Api::Etcd => "etcd's API",
@@ -45,7 +45,7 @@ impl Api {
 
 #[derive(Clone, Debug)]
 pub(super) struct Addresses {
-    quic: String,
+    native: String,
     pub(super) http: String,
     pub(super) etcd: Option<SocketAddr>,
 }
@@ -66,8 +66,11 @@ impl Access {
     /// Reaches the cluster through these nodes, of which there must be at least one. `timeout` limits each request.
     pub fn new(cluster: &LocalCluster, ids: &[u64], timeout: Duration) -> Access {
         assert!(!ids.is_empty(), "a client needs a node");
-        let addresses =
-            |id: &u64| Addresses { quic: cluster.quic(*id), http: cluster.http(*id), etcd: cluster.etcd_address(*id) };
+        let addresses = |id: &u64| Addresses {
+            native: cluster.address(*id),
+            http: cluster.http(*id),
+            etcd: cluster.etcd_address(*id),
+        };
         let (program, directory) = (cluster.program.clone(), cluster.directory.clone());
         Access { nodes: ids.iter().map(addresses).collect(), timeout, token: None, program, directory }
     }
@@ -87,9 +90,9 @@ impl Access {
     }
 
     /// Returns the settings of the Rust client, for requests that [`ApiClient`](super::ApiClient) lacks.
-    pub fn quic(&self) -> ClientBuilder {
+    pub fn native(&self) -> ClientBuilder {
         Client::builder()
-            .endpoints(self.nodes.iter().map(|node| node.quic.clone()))
+            .endpoints(self.nodes.iter().map(|node| node.native.clone()))
             .tls(certificates(&self.directory))
             .credentials(self.credentials())
             .request_timeout(self.timeout)

@@ -4,7 +4,7 @@ mod access;
 mod command_line;
 mod grpc;
 mod http;
-mod quic;
+mod native;
 
 use async_trait::async_trait;
 use kv_client::Change;
@@ -85,11 +85,11 @@ impl Access {
     /// Creates a client of this API.
     ///
     /// # Errors
-    /// [`Api::Quic`] fails if it cannot connect, [`Api::HttpSession`] if it cannot open its session, and [`Api::Etcd`] if
+    /// [`Api::Native`] fails if it cannot connect, [`Api::HttpSession`] if it cannot open its session, and [`Api::Etcd`] if
     /// no node has a port for that API.
     pub async fn connect(&self, api: Api) -> Result<Box<dyn ApiClient>, Failure> {
         Ok(match api {
-            Api::Quic => Box::new(quic::Quic::connect(self.quic()).await?),
+            Api::Native => Box::new(native::Native::connect(self.native()).await?),
             Api::Http => Box::new(http::Http::new(self.http()?, self.timeout)),
             Api::HttpSession => Box::new(http::Http::new(self.http()?, self.timeout).in_session().await?),
             Api::Etcd => Box::new(grpc::GrpcClient::new(self)?),

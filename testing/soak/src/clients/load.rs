@@ -18,7 +18,7 @@ use super::{Clients, OPERATIONS_PER_CONNECTION, RETRY_PAUSE, Shared};
 const OPERATIONS_PER_SECOND_MIN: u32 = 1000;
 const CLIENT_COUNT: u32 = 32;
 /// The clients take their APIs from this list in turn.
-const APIS: [Api; 4] = [Api::Etcd, Api::Quic, Api::Etcd, Api::Http];
+const APIS: [Api; 4] = [Api::Etcd, Api::Native, Api::Etcd, Api::Http];
 /// The number of keys that a client uses at the same time. With one request per client, the clients could not offer the
 /// load: while each sync takes half a second, 32 requests in progress are at most 128 operations per second.
 const KEYS_PER_CLIENT: u32 = 8;

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use tokio::task::JoinHandle;
 
-use super::{Driver, DriverStatus};
+use super::{ActiveNode, Driver, DriverStatus};
 use crate::backoff::Backoff;
+use crate::client::dial::{DialError, Dialed};
 use crate::client::error::ClientError;
 use crate::client::link::Link;
 use crate::error::without_advice;
-use crate::quic::{DialError, Dialed};
 use crate::wire::{HelloError, HelloRejection, Leader};
 
 /// The delay after all endpoints have failed.
@@ -32,7 +32,7 @@ const DRAINING_MAX: usize = 4;
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Reason {
     Disconnected,
-    /// The active node acknowledges no packets.
+    /// The active node does not respond to probes.
     Silent,
     /// The active node is running, but no responses are expected from it any more.
     Unresponsive,
@@ -222,7 +222,7 @@ impl Driver {
         self.set_leader(link.welcome.leader.clone());
         // The known nodes may all be removed from the cluster before this client hears of another leader.
         link.welcome.members.iter().for_each(|address| self.add_endpoint(address));
-        let connection = Some(link.connection.clone());
+        let connection = Some(ActiveNode { link: link.id, target: link.target, cluster: link.welcome.cluster });
         self.active = Some(link);
         self.status.send_modify(|status| {
             *status = DriverStatus { connection, session: status.session, failure: None, failures: 0 };

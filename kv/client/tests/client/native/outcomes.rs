@@ -5,10 +5,11 @@ use std::time::Duration;
 use consensus_api::ClusterId;
 use kv_api::{Reply, SessionTag};
 use kv_client::protocol::ErrorCode;
-use kv_client::wire::{ClientHello, Failure, Request, Response, SESSION_NUMBERS_MAX, ServerMessage, hello};
+use kv_client::wire::{Failure, Request, Response, SESSION_NUMBERS_MAX, ServerMessage, hello};
 use kv_client::{ClientError, Expect, Written};
+use tokio::io::AsyncReadExt;
 
-use super::node::{TestCa, connected, read_hello, within};
+use super::node::{TestCa, connected, within, write};
 
 fn tag(request: &Request) -> SessionTag {
     match request {
@@ -191,13 +192,11 @@ async fn another_protocol_version_is_reported() {
     let ca = TestCa::new();
     let node = ca.node(1);
     let serve = async {
-        let connection = node.accept_raw().await;
-        let (mut send, mut receive) = within(connection.accept_bi()).await.unwrap();
-        read_hello(&mut receive).await;
+        let (mut stream, _) = node.accept_raw().await;
         let mut bytes = hello::encode(&node.welcome()).unwrap();
         bytes[2] = 99;
-        send.write_all(&bytes).await.unwrap();
-        connection.closed().await;
+        write(&mut stream, &bytes).await;
+        stream.read_u8().await.unwrap_err();
     };
     let (outcome, ()) = within(async { tokio::join!(ca.builder(&[&node]).connect(), serve) }).await;
     let error = outcome.unwrap_err();
@@ -213,12 +212,10 @@ async fn a_node_of_another_cluster_is_not_used() {
     let client = client.unwrap();
     let mut link = link;
     link.send(&ServerMessage::Leader(other.as_leader())).await;
-    let connection = other.accept_raw().await;
-    let (mut send, mut receive) = within(connection.accept_bi()).await.unwrap();
-    let said: ClientHello = read_hello(&mut receive).await;
+    let (mut stream, said) = other.accept_raw().await;
     assert_eq!(said.cluster, Some(super::node::CLUSTER));
-    within(send.write_all(&hello::encode(&other.welcome()).unwrap())).await.unwrap();
-    within(connection.closed()).await;
+    write(&mut stream, &hello::encode(&other.welcome()).unwrap()).await;
+    within(stream.read_u8()).await.unwrap_err();
     // The first connection still works.
     let response = async {
         let request = link.next_after_session().await;
@@ -326,7 +323,7 @@ async fn the_client_does_not_cycle_quickly_through_nodes_without_a_quorum() {
     let builder = ca.builder(&[&one, &two]).request_timeout(Duration::from_millis(2500));
     let connections = std::cell::Cell::new(0);
     // Neither node has a quorum.
-    let serve = async |node: &super::node::FakeQuicNode| {
+    let serve = async |node: &super::node::FakeNode| {
         loop {
             let mut link = node.accept().await;
             connections.set(connections.get() + 1);

@@ -1,4 +1,4 @@
-//! Watches over QUIC resume without losing or repeating a change, and report when they cannot.
+//! Watches of the native protocol resume without losing or repeating a change, and report when they cannot.
 
 use std::time::Duration;
 
@@ -8,9 +8,6 @@ use kv_client::wire::{Failure, Response, WatchEvent};
 use kv_client::{Change, Client, ClientError, KeyRange, Watch, WatchPosition};
 
 use super::node::{CLUSTER, ClientLink, TestCa, WatchStream, connected, within};
-
-/// The most streams per connection, which is quinn's default.
-const STREAMS_MAX: usize = 100;
 
 fn change(revision: u64, key: &'static str) -> Change {
     Change { revision, key: Data::from(key), item: None }
@@ -140,15 +137,14 @@ async fn an_invalid_range_fails_at_once() {
 }
 
 #[tokio::test]
-async fn too_many_watches_on_one_connection_are_an_error() {
-    let (_ca, _node, client, link) = connected(|builder| builder.request_timeout(Duration::from_millis(600))).await;
-    // The node's transport allows this many streams. The first one carries the requests.
-    let mut watches = Vec::new();
-    for _ in 1..STREAMS_MAX {
-        watches.push(begun(&client, &link).await);
-    }
-    let error = within(client.watch("", None)).await.unwrap_err();
-    assert!(matches!(error, ClientError::TooManyWatches { .. }), "{error}");
+async fn a_watch_closes_its_connection_when_it_is_dropped_or_its_client_is_closed() {
+    let (_ca, _node, client, link) = connected(|builder| builder).await;
+    let ((dropped, first), (mut kept, second)) = (begun(&client, &link).await, begun(&client, &link).await);
+    drop(dropped);
+    first.closed().await;
+    client.close().await.unwrap();
+    second.closed().await;
+    assert_eq!(within(kept.next()).await, None);
 }
 
 #[tokio::test]
@@ -217,8 +213,8 @@ async fn a_position_of_another_cluster_cannot_be_resumed() {
 #[tokio::test]
 async fn a_watch_ends_if_its_cluster_was_replaced() {
     let (_ca, mut node, client, link) = connected(|builder| builder.request_timeout(Duration::from_millis(500))).await;
-    let (mut watch, _stream) = begun(&client, &link).await;
-    link.close();
+    let (mut watch, stream) = begun(&client, &link).await;
+    drop((link, stream));
     node.cluster = ClusterId(8);
     let greet = async {
         // Dropping a link closes it, perhaps before the client has read the greeting.
@@ -242,7 +238,7 @@ async fn watches_that_nobody_reads_do_not_delay_a_response() {
     let mut watches = Vec::new();
     for _ in 0..4 {
         let (watch, mut stream) = begun(&client, &link).await;
-        // The client stops reading the stream after these changes. Then the node uses up the stream's credit.
+        // The client stops reading the stream after these changes. Then the node fills the connection's buffers.
         stream.send(&WatchEvent::Changes { changes: vec![change(5, "a"); 1000], through: 5 }).await;
         while tokio::time::timeout(Duration::from_millis(200), stream.send(&large)).await.is_ok() {}
         watches.push((watch, stream));

@@ -1,16 +1,19 @@
 //! Receives a client's frames within the node's memory limit.
 //!
 //! A large frame reserves its whole size before more of it is read, so that incomplete frames cannot wait for each
-//! other. It must then arrive in time, and is decoded away from the engine's thread.
+//! other. It must then arrive in time, and is decoded on another thread, so that other connections do not wait.
 
+use std::io;
+use std::pin::pin;
+use std::task::Poll;
 use std::time::Duration;
 
-use bytes::Bytes;
 use kv_api::wire::{FrameError, FrameReader, Requests};
 use kv_core::Error;
+use kv_core::listener::Stream;
 use kv_core::memory::{MemoryPool, Reservation};
+use tokio::io::AsyncReadExt;
 use tokio::time::{Instant, timeout_at};
-use transport_quic::{ReadError, RecvStream};
 
 /// A frame up to this size needs no reservation, and is decoded on the connection's thread.
 const SMALL_BYTES_MAX: usize = 256 << 10;
@@ -29,7 +32,7 @@ pub(super) enum ReceiveError {
     #[error(transparent)]
     Frame(#[from] FrameError),
     #[error(transparent)]
-    Read(#[from] ReadError),
+    Read(#[from] io::Error),
 }
 
 pub(super) struct IncomingFrames {
@@ -44,25 +47,48 @@ impl IncomingFrames {
         IncomingFrames { reader: FrameReader::new(), memory, reserved: None }
     }
 
-    /// Reads more bytes, with `chunks` as scratch space. Returns false at the end of the stream. Call
-    /// [`IncomingFrames::next_requests`] until it returns `None` before the next read. This method is cancel-safe.
-    pub(super) async fn read(&mut self, stream: &mut RecvStream, chunks: &mut [Bytes]) -> Result<bool, ReceiveError> {
-        let count = match self.reserve().await? {
+    /// Waits for more bytes. Fails at the end of the stream. Call [`IncomingFrames::next_requests`] until it
+    /// returns `None` before the next read. This method is cancel-safe.
+    pub(super) async fn read(&mut self, stream: &mut dyn Stream) -> Result<(), ReceiveError> {
+        match self.reserve().await? {
             Some(deadline) => {
-                timeout_at(deadline, stream.read_chunks(chunks)).await.map_err(|_| ReceiveError::Late)??
+                timeout_at(deadline, self.read_arrived(stream)).await.map_err(|_| ReceiveError::Late)??
             }
-            None => stream.read_chunks(chunks).await?,
-        };
-        for chunk in &mut chunks[..count.unwrap_or(0)] {
-            self.reader.push(&std::mem::take(chunk));
+            None => self.read_arrived(stream).await?,
         }
-        Ok(count.is_some())
+        Ok(())
+    }
+
+    /// Reads the bytes that have arrived, up to about the size of a small frame.
+    async fn read_arrived(&mut self, stream: &mut dyn Stream) -> io::Result<()> {
+        std::future::poll_fn(|context| {
+            let mut read_bytes = 0;
+            while read_bytes < SMALL_BYTES_MAX {
+                match pin!(stream.read_buf(self.reader.space())).poll(context)? {
+                    Poll::Pending if read_bytes == 0 => return Poll::Pending,
+                    Poll::Pending | Poll::Ready(0) => break,
+                    Poll::Ready(bytes) => read_bytes += bytes,
+                }
+            }
+            Poll::Ready(if read_bytes > 0 { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) })
+        })
+        .await
+    }
+
+    /// Returns whether a part of the next frame has arrived.
+    pub(super) fn has_part(&self) -> bool {
+        !self.reader.is_empty()
+    }
+
+    /// Returns whether the next frame is large, so that it may wait for memory and takes long to decode.
+    pub(super) fn is_large(&self) -> bool {
+        self.reader.next_frame_bytes() > SMALL_BYTES_MAX
     }
 
     /// Waits until the next frame has the memory that it needs. Returns its deadline if it is large.
     async fn reserve(&mut self) -> Result<Option<Instant>, Error> {
         let bytes = self.reader.next_frame_bytes();
-        if bytes > SMALL_BYTES_MAX && self.reserved.is_none() {
+        if self.is_large() && self.reserved.is_none() {
             let reservation = self.memory.reserve(bytes, MEMORY_TIMEOUT).await?;
             let time = ARRIVAL_TIMEOUT + Duration::from_secs((bytes / BYTES_PER_SECOND_MIN) as u64);
             self.reserved = Some((reservation, Instant::now() + time));
@@ -72,13 +98,14 @@ impl IncomingFrames {
 
     /// Decodes the next frame, or returns `None` if it is incomplete. This method is not cancel-safe.
     pub(super) async fn next_requests(&mut self) -> Result<Option<Requests>, ReceiveError> {
-        if self.reader.next_frame_bytes() <= SMALL_BYTES_MAX || !self.reader.has_frame() {
+        if !self.is_large() || !self.reader.has_frame() {
             return Ok(self.reader.next_message()?);
         }
         let (mut reader, reserved) = (std::mem::take(&mut self.reader), self.reserved.take());
         let decoding = tokio::task::spawn_blocking(move || {
             let requests = reader.next_message::<Requests>();
-            reader.shrink();
+            // This frees the frame.
+            reader.space();
             drop(reserved);
             (reader, requests)
         });

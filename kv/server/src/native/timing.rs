@@ -29,7 +29,7 @@ impl RequestTimers {
         let now = Instant::now();
         self.service.metrics().record(responses.iter().filter_map(|ClientResponse { id, response }| {
             let (operation, since) = self.open.remove(id)?;
-            Some(((Interface::Quic, operation, outcome(response)), now - since))
+            Some(((Interface::Native, operation, outcome(response)), now - since))
         }));
     }
 }
@@ -37,7 +37,8 @@ impl RequestTimers {
 impl Drop for RequestTimers {
     fn drop(&mut self) {
         let (now, open) = (Instant::now(), self.open.values().copied());
-        let cancelled = open.map(|(operation, since)| ((Interface::Quic, operation, Outcome::Cancelled), now - since));
+        let cancelled =
+            open.map(|(operation, since)| ((Interface::Native, operation, Outcome::Cancelled), now - since));
         self.service.metrics().record(cancelled);
     }
 }

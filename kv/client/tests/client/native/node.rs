@@ -1,25 +1,32 @@
-//! A scripted node over QUIC: it accepts connections, and the test answers each request.
+//! A scripted node of the native protocol: it accepts connections, and the test answers each request.
 
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use consensus_api::{ClusterId, EngineName, NodeId};
 use kv_api::{Command, Reply, SessionId};
 use kv_client::wire::{
-    ALPN, ClientHello, ClientRequest, ClientResponse, FrameReader, Leader, Request, Requests, Response, ServerHello,
-    ServerMessage, WatchEvent, WatchRequest, Welcome, append_frame, hello,
+    ALPN, ClientHello, ClientRequest, ClientResponse, FrameReader, Leader, Purpose, Request, Requests, Response,
+    ServerHello, ServerMessage, WatchEvent, WatchRequest, Welcome, append_frame, hello,
 };
 use kv_client::{Client, ClientBuilder, TlsFiles};
-use quinn::crypto::rustls::QuicServerConfig;
-use quinn::{Connection, Endpoint, RecvStream, SendStream, ServerConfig};
+use parking_lot::Mutex;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tempfile::TempDir;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 use tokio::time::timeout;
+use tokio_rustls::TlsAcceptor;
+
+pub type Stream = tokio_rustls::server::TlsStream<TcpStream>;
+type Sender = Arc<tokio::sync::Mutex<WriteHalf<Stream>>>;
 
 /// The time limit for every step.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -62,17 +69,17 @@ impl TestCa {
     }
 
     /// A builder with these endpoints and certificates.
-    pub fn builder(&self, nodes: &[&FakeQuicNode]) -> ClientBuilder {
+    pub fn builder(&self, nodes: &[&FakeNode]) -> ClientBuilder {
         let endpoints = nodes.iter().map(|node| node.address.to_string());
         Client::builder().endpoints(endpoints).tls(TlsFiles::in_dir(self.path())).request_timeout(TIMEOUT)
     }
 
-    pub fn node(&self, id: u64) -> FakeQuicNode {
+    pub fn node(&self, id: u64) -> FakeNode {
         self.node_named(id, &format!("node-{id}.orders.quorate"))
     }
 
     /// A node with a certificate for `name`.
-    pub fn node_named(&self, id: u64, name: &str) -> FakeQuicNode {
+    pub fn node_named(&self, id: u64, name: &str) -> FakeNode {
         let (certificate, key) = self.sign(name);
         #[allow(deprecated, reason = "the alternative to ring adds minutes to the first build")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -89,26 +96,59 @@ impl TestCa {
             )
             .unwrap();
         config.alpn_protocols = vec![ALPN.to_vec()];
-        let config = ServerConfig::with_crypto(Arc::new(QuicServerConfig::try_from(config).unwrap()));
-        let endpoint = Endpoint::server(config, "127.0.0.1:0".parse().unwrap()).unwrap();
-        let address = endpoint.local_addr().unwrap();
-        FakeQuicNode { id, endpoint, address, leader: Leader::default(), members: Vec::new(), cluster: CLUSTER }
+        let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        socket.set_nonblocking(true).unwrap();
+        let address = socket.local_addr().unwrap();
+        let (listener, acceptor) = (TcpListener::from_std(socket).unwrap(), Arc::new(config).into());
+        let port = Arc::new(Port { listener, acceptor, greeted: Mutex::default(), is_silent: AtomicBool::new(false) });
+        FakeNode { id, port, address, leader: Leader::default(), members: Vec::new(), cluster: CLUSTER }
     }
 }
 
 /// A client connected to one node, which leads.
-pub async fn connected(
-    build: impl FnOnce(ClientBuilder) -> ClientBuilder,
-) -> (TestCa, FakeQuicNode, Client, ClientLink) {
+pub async fn connected(build: impl FnOnce(ClientBuilder) -> ClientBuilder) -> (TestCa, FakeNode, Client, ClientLink) {
     let ca = TestCa::new();
     let node = ca.node(1).leading();
     let (client, link) = tokio::join!(build(ca.builder(&[&node])).connect(), node.accept());
     (ca, node, client.unwrap(), link)
 }
 
-pub struct FakeQuicNode {
+/// A node's port. It performs a TLS handshake only while the test waits for a connection.
+struct Port {
+    listener: TcpListener,
+    acceptor: TlsAcceptor,
+    /// The connections that arrived while the test waited for another purpose.
+    greeted: Mutex<Vec<(Stream, ClientHello)>>,
+    is_silent: AtomicBool,
+}
+
+impl Port {
+    async fn try_accept(&self) -> std::io::Result<(Stream, ClientHello)> {
+        let (socket, _) = self.listener.accept().await?;
+        socket.set_nodelay(true)?;
+        let mut stream = self.acceptor.accept(socket).await?;
+        let mut prefix = [0; hello::PREFIX_BYTES];
+        stream.read_exact(&mut prefix).await?;
+        let mut body = vec![0; hello::body_bytes(prefix).unwrap()];
+        stream.read_exact(&mut body).await?;
+        Ok((stream, hello::decode(&body).unwrap()))
+    }
+
+    /// Accepts a connection, and reads its hello. Skips the handshakes that the client has abandoned for another node.
+    async fn accept(&self, purpose: Purpose) -> (Stream, ClientHello) {
+        loop {
+            if let Some(found) = self.greeted.lock().extract_if(.., |(_, hello)| hello.purpose == purpose).next() {
+                return found;
+            }
+            let accepted = within(self.try_accept()).await;
+            self.greeted.lock().extend(accepted);
+        }
+    }
+}
+
+pub struct FakeNode {
     id: u64,
-    endpoint: Endpoint,
+    port: Arc<Port>,
     pub address: SocketAddr,
     /// The leader that it reports.
     pub leader: Leader,
@@ -116,9 +156,9 @@ pub struct FakeQuicNode {
     pub cluster: ClusterId,
 }
 
-impl FakeQuicNode {
+impl FakeNode {
     /// Reports itself as the leader.
-    pub fn leading(mut self) -> FakeQuicNode {
+    pub fn leading(mut self) -> FakeNode {
         self.leader = self.as_leader();
         self
     }
@@ -138,71 +178,90 @@ impl FakeQuicNode {
         })
     }
 
-    /// Accepts a connection without a hello. Skips the handshakes that the client has abandoned for another node.
-    pub async fn accept_raw(&self) -> Connection {
-        loop {
-            if let Ok(connection) = within(async { self.endpoint.accept().await.expect("open").await }).await {
-                return connection;
-            }
-        }
+    /// Accepts a connection for requests, and reads its hello without responding.
+    pub async fn accept_raw(&self) -> (Stream, ClientHello) {
+        self.port.accept(Purpose::Requests).await
     }
 
-    /// Makes the node silent, as if it were killed: its packets no longer come from its address.
+    /// Makes the node ignore probes, as if it were paused.
     pub fn fall_silent(&self) {
-        // The client discards packets from another address. Rebinding twice closes the first socket.
-        for _ in 0..2 {
-            self.endpoint.rebind(std::net::UdpSocket::bind("127.0.0.1:0").unwrap()).unwrap();
-        }
+        self.port.is_silent.store(true, Ordering::Relaxed);
     }
 
     /// Accepts a connection whose handshake may fail.
     pub async fn try_accept(&self) -> Result<(), String> {
-        let connecting = self.endpoint.accept().await.expect("open");
-        connecting.await.map(drop).map_err(|error| error.to_string())
+        self.port.try_accept().await.map(drop).map_err(|error| error.to_string())
     }
 
     /// Accepts a connection and exchanges hellos.
     pub async fn accept(&self) -> ClientLink {
-        let connection = self.accept_raw().await;
-        let (mut send, mut receive) = within(connection.accept_bi()).await.unwrap();
-        read_hello(&mut receive).await;
-        within(send.write_all(&hello::encode(&self.welcome()).unwrap())).await.unwrap();
-        ClientLink { connection, send, receive, frames: FrameReader::new(), waiting: Vec::new(), sessions: 0 }
+        let (mut stream, welcome) = (self.accept_raw().await.0, hello::encode(&self.welcome()).unwrap());
+        write(&mut stream, &welcome).await;
+        let ((receive, send), (arrived, requests)) = (tokio::io::split(stream), mpsc::unbounded_channel());
+        let (send, mut reader) = (Arc::new(tokio::sync::Mutex::new(send)), JoinSet::new());
+        reader.spawn(read_requests(self.port.clone(), receive, send.clone(), arrived));
+        ClientLink { port: self.port.clone(), welcome, send, requests, _reader: reader, sessions: 0 }
     }
 }
 
-/// The node's side of a connection.
+/// Writes to a client, which may have left.
+pub async fn write(stream: &mut (impl AsyncWriteExt + Unpin), bytes: &[u8]) {
+    let _ = within(stream.write_all(bytes)).await;
+    let _ = within(stream.flush()).await;
+}
+
+fn frame_of(message: &impl serde::Serialize) -> Vec<u8> {
+    let mut frame = Vec::new();
+    append_frame(message, &mut frame).unwrap();
+    frame
+}
+
+/// Returns the next message, or `None` if the client has disconnected.
+async fn read<T: serde::de::DeserializeOwned>(
+    stream: &mut (impl AsyncReadExt + Unpin),
+    frames: &mut FrameReader,
+) -> Option<T> {
+    while !frames.has_frame() {
+        stream.read_buf(frames.space()).await.ok().filter(|bytes| *bytes > 0)?;
+    }
+    frames.next_message().unwrap()
+}
+
+/// Passes on the requests, and responds to probes.
+async fn read_requests(
+    port: Arc<Port>,
+    mut receive: ReadHalf<Stream>,
+    send: Sender,
+    arrived: mpsc::UnboundedSender<ClientRequest>,
+) {
+    let mut frames = FrameReader::new();
+    while let Some(Requests { requests, .. }) = read(&mut receive, &mut frames).await {
+        if requests.is_empty() && !port.is_silent.load(Ordering::Relaxed) {
+            write(&mut *send.lock().await, &frame_of(&ServerMessage::Alive)).await;
+        }
+        requests.into_iter().for_each(|request| drop(arrived.send(request)));
+    }
+}
+
+/// The node's side of a connection. Dropping it closes the connection.
 pub struct ClientLink {
-    pub connection: Connection,
-    send: SendStream,
-    receive: RecvStream,
-    frames: FrameReader,
-    waiting: Vec<ClientRequest>,
+    port: Arc<Port>,
+    welcome: Vec<u8>,
+    send: Sender,
+    requests: mpsc::UnboundedReceiver<ClientRequest>,
+    _reader: JoinSet<()>,
     /// The number of sessions that it has opened.
     sessions: u128,
 }
 
 impl ClientLink {
     pub async fn next(&mut self) -> ClientRequest {
-        while self.waiting.is_empty() {
-            if let Some(Requests { requests, .. }) = self.frames.next_message().unwrap() {
-                self.waiting = requests;
-                continue;
-            }
-            let chunk = within(self.receive.read_chunk(usize::MAX, true)).await.unwrap().expect("the stream goes on");
-            self.frames.push(&chunk.bytes);
-        }
-        self.waiting.remove(0)
+        self.next_or_closed().await.expect("the connection goes on")
     }
 
     /// The next request; `None` if the client has disconnected.
     pub async fn next_or_closed(&mut self) -> Option<ClientRequest> {
-        let connection = self.connection.clone();
-        tokio::select! {
-            biased;
-            _ = connection.closed() => None,
-            request = self.next() => Some(request),
-        }
+        within(self.requests.recv()).await
     }
 
     /// The next request, after granting any opening or renewal of a session.
@@ -229,45 +288,33 @@ impl ClientLink {
     }
 
     pub async fn send(&mut self, message: &ServerMessage) {
-        let mut frame = Vec::new();
-        append_frame(message, &mut frame).unwrap();
-        self.send_bytes(frame).await;
+        self.send_bytes(frame_of(message)).await;
     }
 
     pub async fn send_bytes(&mut self, bytes: Vec<u8>) {
-        within(self.send.write_chunk(Bytes::from(bytes))).await.unwrap();
+        write(&mut *self.send.lock().await, &bytes).await;
     }
 
     /// Closes the connection.
-    pub fn close(self) {
-        self.connection.close(0_u8.into(), b"cut");
-    }
+    pub fn close(self) {}
 
+    /// Accepts a watch at the node of this link.
     pub async fn watch(&self) -> (WatchRequest, WatchStream) {
-        let (send, mut receive) = within(self.connection.accept_bi()).await.unwrap();
-        let bytes = within(receive.read_to_end(1 << 20)).await.unwrap();
-        let mut frames = FrameReader::new();
-        frames.push(&bytes);
-        (frames.next_message().unwrap().unwrap(), WatchStream { send })
+        let (mut stream, _) = self.port.accept(Purpose::Watch).await;
+        write(&mut stream, &self.welcome).await;
+        (within(read(&mut stream, &mut FrameReader::new())).await.unwrap(), WatchStream(stream))
     }
 }
 
-pub struct WatchStream {
-    send: SendStream,
-}
+pub struct WatchStream(Stream);
 
 impl WatchStream {
     pub async fn send(&mut self, event: &WatchEvent) {
-        let mut frame = Vec::new();
-        append_frame(event, &mut frame).unwrap();
-        within(self.send.write_chunk(Bytes::from(frame))).await.unwrap();
+        write(&mut self.0, &frame_of(event)).await;
     }
-}
 
-pub(crate) async fn read_hello(stream: &mut quinn::RecvStream) -> ClientHello {
-    let mut prefix = [0; hello::PREFIX_BYTES];
-    within(stream.read_exact(&mut prefix)).await.unwrap();
-    let mut body = vec![0; hello::body_bytes(prefix).unwrap()];
-    within(stream.read_exact(&mut body)).await.unwrap();
-    hello::decode(&body).unwrap()
+    /// Waits until the client closes the connection.
+    pub async fn closed(mut self) {
+        within(self.0.read_u8()).await.unwrap_err();
+    }
 }

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod frames;
 mod server;
 
 use std::sync::Arc;

@@ -1,30 +1,36 @@
-//! The server and a client over real QUIC, with a log in memory.
+//! The server and a client over a real socket, with a log in memory.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use consensus_api::{ClusterId, EngineName, Member, Membership, NodeId, Rejection, RequestError, StoreId};
-use futures_util::future::try_join_all;
+use consensus_api::{Member, Membership, NodeId, Rejection, RequestError, StoreId};
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, join_all, try_join_all};
 use kv_api::protocol::Consistency;
-use kv_api::wire::ALPN;
 use kv_client::{Client, ClientError, KeyRange, Operation, TlsFiles, Txn};
+use kv_core::certificates::Certificates;
+use kv_core::listener::{Listener, ListenerConfig};
 use kv_core::testing::{FakeLog, Outcome};
 use tempfile::TempDir;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
-use transport_quic::{LinkTiming, QuicTransport, TransportConfig, TransportLimits, dev_certs};
+use transport_quic::dev_certs;
 
-use crate::quic;
+use crate::native;
 
 /// The time limit for every step.
 const PATIENCE: Duration = Duration::from_secs(20);
+
+/// The files for connections. One address may have three eighths as many clients.
+const FILES: usize = 128;
+const CLIENTS_MAX: usize = FILES * 3 / 8;
 
 /// A node with a client server.
 struct Served {
     certificates: TempDir,
     log: Arc<FakeLog>,
-    transport: QuicTransport,
+    listener: Arc<Listener>,
     stop: oneshot::Sender<()>,
     server: JoinHandle<()>,
 }
@@ -36,41 +42,25 @@ impl Served {
 
     async fn with_quota(quota_bytes: Option<u64>) -> Served {
         let certificates = TempDir::new().unwrap();
-        let transport = QuicTransport::bind(TransportConfig {
-            node: NodeId(1),
-            store: StoreId(7),
-            boots: 1,
-            peer_starts: Default::default(),
-            restored_from: None,
-            write_quorum: Default::default(),
-            options: Default::default(),
-            cluster: Some(ClusterId(0xc1)),
-            engine: EngineName::new("raft"),
-            bootstrap_addresses: Default::default(),
-            listen: "127.0.0.1:0".into(),
-            advertise: None,
-            service_address: None,
-            client_alpn: Some(ALPN),
-            tls: dev_certs::node_tls(NodeId(1), Some(certificates.path())).unwrap(),
-            limits: TransportLimits::default(),
-            timing: LinkTiming::default(),
-        });
-        let transport = transport.await.unwrap();
+        let tls = dev_certs::node_tls(NodeId(1), Some(certificates.path())).unwrap();
+        let config =
+            ListenerConfig { address: "127.0.0.1:0".parse().unwrap(), files_max: FILES, per_address_max: None };
+        let listener = Arc::new(Listener::bind_native(config, Certificates::new(tls).unwrap()).await.unwrap());
         let member = Member { address: "127.0.0.1:1".into(), store: StoreId(7), priority: 0 };
         let log = FakeLog::new(Membership::of_voters([(NodeId(1), member)]));
         let service = log.service_with(|parts| parts.settings.quota_bytes = quota_bytes);
         let (stop, stopped) = oneshot::channel();
-        let server = quic::serve(
+        let server = native::spawn(
+            listener.clone(),
             service,
-            transport.clients(),
             tokio::runtime::Handle::current(),
             Box::pin(async { drop(stopped.await) }),
         );
-        Served { certificates, log, transport, stop, server: tokio::spawn(server) }
+        Served { certificates, log, listener, stop, server }
     }
 
     async fn client(&self, timeout: Duration) -> Client {
-        let builder = Client::builder().endpoints([self.transport.local_addr().to_string()]).request_timeout(timeout);
+        let builder = Client::builder().endpoints([self.listener.local_addr().to_string()]).request_timeout(timeout);
         builder.tls(TlsFiles::in_dir(self.certificates.path())).connect().await.unwrap()
     }
 }
@@ -104,6 +94,60 @@ async fn writes_that_wait_for_the_log_share_batches() {
         count += 1;
     }
     assert_eq!(count, 200);
+}
+
+#[tokio::test]
+async fn the_writes_and_reads_of_separate_clients_share_entries_and_barriers() {
+    let served = Served::start().await;
+    let clients = join_all((0..CLIENTS_MAX).map(|_| served.client(PATIENCE))).await;
+    try_join_all(clients.iter().map(|client| client.put("k", ""))).await.unwrap();
+    served.log.batches.lock().clear();
+    // While the port's threads wait here, the requests of all clients arrive.
+    let stall = async |request: &dyn Fn(Client) -> BoxFuture<'static, ()>| {
+        let (resume, resumed) = std::sync::mpsc::channel::<()>();
+        let (stalled, is_stalled) = oneshot::channel();
+        served.listener.runtime().spawn(async move { (stalled.send(()), resumed.recv()) });
+        is_stalled.await.unwrap();
+        let mut requests = join_all(clients.iter().cloned().map(request));
+        assert!((&mut requests).now_or_never().is_none());
+        // Let the drivers and the writers of the clients run.
+        for _ in 0..100 {
+            tokio::task::yield_now().await;
+        }
+        drop(resume);
+        requests.await;
+    };
+    let closed = served.log.gate.lock().await;
+    let opening = async {
+        while served.log.batches.lock().iter().sum::<usize>() < CLIENTS_MAX {
+            tokio::task::yield_now().await;
+        }
+        drop(closed);
+    };
+    let append = |client: Client| async move { client.append("k", "v").await.map(drop).unwrap() }.boxed();
+    tokio::join!(stall(&append), opening);
+    let batches = served.log.batches.lock().clone();
+    assert!(batches.len() < CLIENTS_MAX / 2, "{batches:?}");
+    *served.log.barrier_delay.lock() = Duration::from_millis(50);
+    let before = served.log.barriers.load(Ordering::Relaxed);
+    stall(&|client| {
+        async move { assert_eq!(client.get("k").await.unwrap().unwrap().value.len(), CLIENTS_MAX) }.boxed()
+    })
+    .await;
+    assert!(served.log.barriers.load(Ordering::Relaxed) - before < (CLIENTS_MAX / 2) as _);
+}
+
+#[tokio::test]
+async fn a_client_beyond_the_limit_is_told_why_and_evicts_nobody() {
+    let served = Served::start().await;
+    let mut clients = join_all((0..CLIENTS_MAX).map(|_| served.client(PATIENCE))).await;
+    let builder = Client::builder().endpoints([served.listener.local_addr().to_string()]);
+    let builder = builder.tls(TlsFiles::in_dir(served.certificates.path())).request_timeout(Duration::from_secs(2));
+    let error = builder.connect().await.unwrap_err().to_string();
+    assert!(error.contains("too many clients are connected"), "{error}");
+    try_join_all(clients.iter().map(|client| client.get("k"))).await.unwrap();
+    clients.pop();
+    served.client(PATIENCE).await;
 }
 
 #[tokio::test]
@@ -212,7 +256,7 @@ async fn a_certificate_that_belongs_to_no_user_loses_its_connection_and_gets_no_
     let ended = tokio::time::timeout(PATIENCE, watch.next()).await.unwrap().unwrap();
     assert!(matches!(ended, Err(ClientError::Denied { .. })));
     assert!(matches!(client.get("k").await, Err(ClientError::Denied { .. })));
-    let again = Client::builder().endpoints([served.transport.local_addr().to_string()]).request_timeout(PATIENCE);
+    let again = Client::builder().endpoints([served.listener.local_addr().to_string()]).request_timeout(PATIENCE);
     let again = again.tls(TlsFiles::in_dir(served.certificates.path())).connect().await;
     assert!(matches!(again, Err(ClientError::Denied { .. })));
 }

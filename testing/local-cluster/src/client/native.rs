@@ -1,4 +1,4 @@
-//! The client trait over the QUIC client protocol.
+//! The client trait over the native protocol.
 
 use async_trait::async_trait;
 use kv_client::{Client, ClientBuilder, Watch};
@@ -6,19 +6,19 @@ use kv_client::{Client, ClientBuilder, Watch};
 use super::{ApiClient, ApiWatch, Event, Write, text};
 use crate::failure::{Failure, FailureKind};
 
-pub(super) struct Quic {
+pub(super) struct Native {
     client: Client,
     settings: ClientBuilder,
 }
 
-impl Quic {
-    pub(super) async fn connect(settings: ClientBuilder) -> Result<Quic, Failure> {
-        Ok(Quic { client: settings.clone().connect().await?, settings })
+impl Native {
+    pub(super) async fn connect(settings: ClientBuilder) -> Result<Native, Failure> {
+        Ok(Native { client: settings.clone().connect().await?, settings })
     }
 }
 
 #[async_trait]
-impl ApiClient for Quic {
+impl ApiClient for Native {
     async fn get(&self, key: &str) -> Result<Option<String>, Failure> {
         Ok(self.client.get(key.to_owned()).await?.map(|item| text(&item.value)))
     }

@@ -1,4 +1,4 @@
-//! The client leaves a silent node long before the connection's idle timeout, and stays with a node that is slow.
+//! The client soon leaves a silent node, and stays with a node that is slow or busy.
 
 use std::time::Duration;
 
@@ -7,9 +7,9 @@ use kv_client::wire::{Leader, Request, Response, ServerMessage, WatchEvent};
 use kv_client::{Client, WatchPosition};
 use tokio::time::timeout;
 
-use super::node::{CLUSTER, ClientLink, FakeQuicNode, TestCa, within};
+use super::node::{CLUSTER, ClientLink, FakeNode, TestCa, within};
 
-/// Less than the idle timeout, and less than the client waits for the response of a running node.
+/// Less than the client waits for the response of a running node.
 const SOON: Duration = Duration::from_millis(1400);
 
 const WRITTEN: Response = Response::Reply(Reply::Written { version: 1, revision: 1 });
@@ -17,8 +17,8 @@ const WRITTEN: Response = Response::Reply(Reply::Written { version: 1, revision:
 /// A client that is connected to the leader, and knows the followers from it.
 struct Cluster {
     _ca: TestCa,
-    leader: FakeQuicNode,
-    followers: [FakeQuicNode; 2],
+    leader: FakeNode,
+    followers: [FakeNode; 2],
     client: Client,
     link: ClientLink,
 }
@@ -96,9 +96,22 @@ async fn a_write_leaves_a_leader_that_has_lost_its_quorum() {
 
 #[tokio::test]
 async fn a_slow_node_keeps_its_write() {
+    keeps_its_write(false).await;
+}
+
+#[tokio::test]
+async fn a_busy_node_keeps_its_write_although_it_reads_no_probe() {
+    keeps_its_write(true).await;
+}
+
+async fn keeps_its_write(is_busy: bool) {
     let mut cluster = Cluster::start().await;
     let put = cluster.start_put();
     let request = cluster.link.next_after_session().await;
+    if is_busy {
+        cluster.leader.fall_silent();
+        cluster.link.send(&ServerMessage::Busy).await;
+    }
     let [second, third] = &cluster.followers;
     let dialed = async {
         tokio::select! { _ = second.accept() => {}, _ = third.accept() => {} }

@@ -7,42 +7,41 @@
 //! While the task is blocked on a client that does not read, it reads no further requests, which gives backpressure.
 //! Values are looked up just before they are written, so queued responses take little memory. Large results reserve
 //! memory in advance. A client that reads nothing for ten seconds is disconnected.
+//!
+//! A client leaves a node that is silent for a few round trips. So the task responds to probes, acknowledges the parts
+//! of a frame that arrives slowly, and says when it stops reading: see [`ConnectionState::report_liveness`].
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use consensus_api::Data;
 use futures_util::future::BoxFuture;
-use futures_util::stream::FuturesUnordered;
+use futures_util::stream::{self, BoxStream, FuturesUnordered, SelectAll};
 use futures_util::{FutureExt, StreamExt};
 use kv_api::protocol::Consistency;
 use kv_api::wire::{
-    ClientResponse, FRAME_REQUESTS_MAX, Failure, FrameError, HelloError, REQUESTS_BYTES_MAX, Requests, Response,
-    ServerMessage, append_frame, close,
+    ClientResponse, FRAME_REQUESTS_MAX, FrameError, Leader, REQUESTS_BYTES_MAX, Requests, Response, ServerMessage,
+    append_frame,
 };
-use kv_api::{Item, ScanItem, ScanPage};
-use kv_core::auth::{Caller, Need, Permissions, Principal};
-use kv_core::memory::{MemoryPool, Reservation};
+use kv_core::auth::Principal;
+use kv_core::listener::{Stream, close_with};
+use kv_core::memory::Reservation;
 use kv_core::read::{Lookup, PendingGet};
-use kv_core::write::WriteBatch;
-use kv_core::{AuthError, Error, Service};
-use tokio::task::{JoinSet, yield_now};
-use tokio::time::timeout as within;
-use transport_quic::{ClientConnection, RecvStream, SendStream};
+use kv_core::{AuthError, Service};
+use tokio::sync::watch;
+use tokio::task::yield_now;
 
-use super::backlog::{Backlog, Gets, Scan, Write};
+use super::backlog::Backlog;
+use super::failure;
 use super::incoming::{IncomingFrames, ReceiveError};
+use super::outgoing::write_all;
 use super::pipeline::{UNDIVIDED_GETS_MAX, part_requests};
-use super::slow_reader::{SendError, write_all};
 use super::timing::RequestTimers;
-use super::{Shared, failure, hello, watch};
+use super::work::{Done, read_from_disk, response_bytes, scan, wait_for_barrier, write};
 
-/// The time limit for the hello, and for the client to read the end of the stream.
-const TIMEOUT: Duration = Duration::from_secs(5);
-/// The maximum number of chunks to read from the stream at once.
-const CHUNKS_MAX: usize = 64;
+/// The minimum time between two acknowledgements for the parts of a frame.
+const ACKNOWLEDGEMENT_INTERVAL: Duration = Duration::from_millis(2);
 /// The maximum number of batches in progress.
 const BATCHES_MAX: usize = 8;
 /// The maximum number of read barriers in progress, for each consistency. Stale gets must not wait behind barriers
@@ -57,8 +56,6 @@ const FRAME_BYTES_TARGET: usize = 256 << 10;
 #[derive(Debug, thiserror::Error)]
 enum ConnectionError {
     #[error(transparent)]
-    Hello(#[from] HelloError),
-    #[error(transparent)]
     Revoked(AuthError),
     #[error(transparent)]
     Frame(#[from] FrameError),
@@ -70,115 +67,95 @@ enum ConnectionError {
     #[error(transparent)]
     Read(#[from] ReceiveError),
     #[error(transparent)]
-    Write(#[from] SendError),
-    #[error("the connection is lost: {0}")]
-    Lost(String),
+    Write(#[from] std::io::Error),
 }
 
-impl ConnectionError {
-    fn code(&self) -> u32 {
-        match self {
-            ConnectionError::Hello(_) | ConnectionError::Revoked(_) => close::REJECTED,
-            ConnectionError::Frame(_) | ConnectionError::TooMuch { .. } => close::BAD_FRAME,
-            ConnectionError::Read(ReceiveError::Frame(_) | ReceiveError::Late) => close::BAD_FRAME,
-            ConnectionError::Write(SendError::Stalled) => close::SLOW_READER,
-            ConnectionError::Read(_) | ConnectionError::Write(_) | ConnectionError::Lost(_) => close::DONE,
-        }
-    }
+/// A rare event that concerns a connection.
+enum Event {
+    Leader(Leader),
+    Stopping,
+    Revoked(AuthError),
 }
 
-/// Serves a client until it disconnects or the node stops.
-pub(super) async fn serve(shared: Shared, connection: ClientConnection) {
-    let name = connection.name().map(ToString::to_string);
-    tracing::debug!(client = name, from = %connection.remote_address(), "client connected");
-    let stopping = shared.stopping.clone();
-    match serve_connection(shared, &connection).await {
-        Ok(()) if *stopping.borrow() => connection.close(close::STOPPING, "the node is stopping; connect to another"),
-        Ok(()) => connection.close(close::DONE, ""),
-        Err(error) => {
-            tracing::debug!(client = name, %error, "client's connection ended");
-            connection.close(error.code(), &error.to_string());
-        }
-    }
+/// Returns the events of a connection. The set polls only a source that has woken it, so they cost a request nothing.
+fn events(
+    state: &ConnectionState,
+    leader: watch::Receiver<Leader>,
+    mut stopped: watch::Receiver<()>,
+) -> SelectAll<BoxStream<'static, Event>> {
+    let leaders = stream::unfold(leader, |mut leader| async move {
+        leader.changed().await.ok()?;
+        let event = Event::Leader(leader.borrow_and_update().clone());
+        Some((event, leader))
+    });
+    let stopping = async move { stopped.changed().map(|_| Event::Stopping).await };
+    let (service, principal) = (state.service.clone(), state.principal.clone());
+    let revoked = async move { Event::Revoked(service.auth().wait_for_revocation(&principal).await) };
+    stream::select_all([leaders.boxed(), stream::once(stopping).boxed(), stream::once(revoked).boxed()])
 }
 
-async fn serve_connection(shared: Shared, connection: &ClientConnection) -> Result<(), ConnectionError> {
-    let opened = within(TIMEOUT, connection.accept_stream()).await;
-    let late = || ConnectionError::Lost("no hello in time".to_owned());
-    let (mut send, mut receive) =
-        opened.map_err(|_| late())?.map_err(|error| ConnectionError::Lost(error.to_string()))?;
-    let address = connection.remote_address().ip().to_canonical();
-    let caller = Caller { address, certificate: connection.name().cloned(), is_encrypted: true };
-    let hello = hello::exchange(&shared.service, caller, &mut send, &mut receive);
-    let principal = Arc::new(within(TIMEOUT, hello).await.map_err(|_| late())??);
-    connection.enlarge_window();
-    let service = shared.service.clone();
-    tokio::select! {
-        biased;
-        outcome = serve_requests(shared, connection, principal.clone(), send, receive) => outcome,
-        denial = service.auth().wait_for_revocation(&principal) => Err(ConnectionError::Revoked(denial)),
-    }
-}
-
-async fn serve_requests(
-    shared: Shared,
-    connection: &ClientConnection,
+/// Serves a client's requests until it disconnects or the node stops. The node waits for `stopped` to be dropped.
+pub(super) async fn serve(
+    service: Arc<Service>,
     principal: Arc<Principal>,
-    mut send: SendStream,
-    mut receive: RecvStream,
+    mut stream: Box<dyn Stream>,
+    leader: watch::Receiver<Leader>,
+    stopped: watch::Receiver<()>,
+) {
+    let state = ConnectionState::new(service, principal);
+    let events = events(&state, leader, stopped.clone());
+    let reason = match serve_requests(state, events, &mut *stream).await {
+        Ok(()) => "the node is stopping; connect to another".to_owned(),
+        Err(error @ (ConnectionError::Read(ReceiveError::Read(_)) | ConnectionError::Write(_))) => {
+            return tracing::debug!(%error, "client's connection lost");
+        }
+        Err(error) => error.to_string(),
+    };
+    tracing::debug!(reason, "client's connection closed");
+    let mut last_frame = Vec::new();
+    // Without this frame, the client only misses the reason.
+    let _ = append_frame(&ServerMessage::Closed(reason), &mut last_frame);
+    close_with(&mut *stream, &last_frame).await;
+}
+
+/// Returns `Ok` once the node is stopping and all requests have their responses.
+async fn serve_requests(
+    mut state: ConnectionState,
+    mut events: SelectAll<BoxStream<'static, Event>>,
+    stream: &mut dyn Stream,
 ) -> Result<(), ConnectionError> {
-    let mut state = ConnectionState::new(shared.service.clone(), principal.clone());
-    let mut chunks = [const { Bytes::new() }; CHUNKS_MAX];
-    let (mut leader, mut stopping) = (shared.leader.clone(), shared.stopping.clone());
-    let mut reading = true;
-    // Dropping this set with the connection stops the watches.
-    let mut watches = JoinSet::new();
-    loop {
-        let may_read = state.backlog.may_read();
+    let (mut is_stopping, mut may_read) = (false, true);
+    while !is_stopping || !state.is_idle() {
         tokio::select! {
             // The rare events come first, so that a steady flow of requests cannot starve them.
             biased;
-            opened = connection.accept_stream(), if reading => match opened {
-                Ok((send, receive)) => {
-                    watches.spawn_on(watch::serve(shared.clone(), principal.clone(), send, receive), &shared.watch_runtime);
+            Some(event) = events.next() => match event {
+                Event::Leader(leader) => append_frame(&ServerMessage::Leader(leader), &mut state.out)?,
+                Event::Revoked(denial) => return Err(ConnectionError::Revoked(denial)),
+                Event::Stopping => {
+                    is_stopping = true;
+                    state.responses.extend(state.backlog.reject_all());
                 }
-                Err(error) => return Err(ConnectionError::Lost(error.to_string())),
             },
-            Some(_) = watches.join_next(), if !watches.is_empty() => {}
-            Ok(()) = leader.changed() => {
-                let leader = leader.borrow_and_update().clone();
-                append_frame(&ServerMessage::Leader(leader), &mut state.out)?;
+            read = state.frames.read(stream), if may_read => {
+                read?;
+                state.receive().await?;
             }
-            Ok(_) = stopping.wait_for(|stopping| *stopping), if reading => {
-                reading = false;
-                let rejected = state.backlog.reject_all();
-                state.responses.extend(rejected);
-            }
-            read = state.frames.read(&mut receive, &mut chunks), if reading && may_read => reading = read?,
             Some(finished) = state.work.next(), if !state.work.is_empty() => state.finish(finished),
             // Let the other tasks send the previous part, and receive what has arrived, before the next part.
             () = yield_now(), if state.has_next_part() => {}
         }
-        state.receive().await?;
         state.start_batch();
         state.poll_work();
-        state.write_responses(&mut send).await?;
-        if !reading && state.is_idle() {
-            break;
+        state.encode_responses()?;
+        may_read = !is_stopping && state.backlog.may_read();
+        state.report_liveness(may_read)?;
+        if !state.out.is_empty() {
+            write_all(stream, &std::mem::take(&mut state.out)).await?;
+            state.reserved.clear();
         }
     }
-    // Wait until the client has read the last responses, because closing the connection discards them.
-    if send.finish().is_ok() {
-        let _ = within(TIMEOUT, send.stopped()).await;
-    }
     Ok(())
-}
-
-/// Work that has finished.
-enum Done {
-    Writes { responded: Vec<ClientResponse>, bytes: usize, result_bytes: usize, reservation: Reservation },
-    Barrier { consistency: Consistency, gets: Vec<(u64, Data)>, outcome: Result<(), Failure> },
-    Scan { responded: ClientResponse, bytes: usize, reservation: Reservation },
 }
 
 /// The state of a connection.
@@ -194,6 +171,8 @@ struct ConnectionState {
     result_bytes: usize,
     barriers: [usize; 3],
     scans: usize,
+    /// Whether values are being read from the disk. Later gets wait meanwhile, because no pool reserves their memory.
+    is_reading_values: bool,
     /// Gets whose read barrier has passed.
     readable: VecDeque<(u64, Data)>,
     /// The responses that are not encoded yet.
@@ -201,6 +180,11 @@ struct ConnectionState {
     out: Vec<u8>,
     /// The memory that is reserved for the results in `responses`.
     reserved: Vec<Reservation>,
+    /// Whether the client must be told that the node is alive.
+    owes_alive: bool,
+    acknowledged_at: Instant,
+    /// Whether the client was last told that the node is busy.
+    is_busy: bool,
 }
 
 impl ConnectionState {
@@ -217,10 +201,14 @@ impl ConnectionState {
             result_bytes: 0,
             barriers: [0; 3],
             scans: 0,
+            is_reading_values: false,
             readable: VecDeque::new(),
             responses: Vec::new(),
             out: Vec::new(),
             reserved: Vec::new(),
+            owes_alive: false,
+            acknowledged_at: Instant::now(),
+            is_busy: false,
         }
     }
 
@@ -230,12 +218,13 @@ impl ConnectionState {
 
     /// Returns whether the connection can continue without waiting for an event.
     fn has_next_part(&self) -> bool {
-        !self.readable.is_empty() || !self.responses.is_empty() || self.can_start_batch()
+        (!self.readable.is_empty() && !self.is_reading_values) || !self.responses.is_empty() || self.can_start_batch()
     }
 
     /// Moves the requests of all complete frames to the backlog.
     async fn receive(&mut self) -> Result<(), ConnectionError> {
         while let Some(Requests { timeout_ms, requests }) = self.frames.next_requests().await? {
+            self.owes_alive |= requests.is_empty();
             let bytes = requests.iter().map(|numbered| numbered.request.bytes()).sum();
             if requests.len() > FRAME_REQUESTS_MAX || bytes > REQUESTS_BYTES_MAX {
                 return Err(ConnectionError::TooMuch { requests: requests.len(), bytes });
@@ -248,6 +237,20 @@ impl ConnectionState {
                     self.responses.push(ClientResponse { id, response: Response::Failed(failure(error)) });
                 }
             }
+        }
+        if self.frames.has_part() && self.acknowledged_at.elapsed() >= ACKNOWLEDGEMENT_INTERVAL {
+            (self.owes_alive, self.acknowledged_at) = (true, Instant::now());
+        }
+        Ok(())
+    }
+
+    /// Tells the client that the node is alive, or that it is busy. A probe would wait behind the requests that the
+    /// node does not read, so without the second message an overloaded node would seem to have failed.
+    fn report_liveness(&mut self, may_read: bool) -> Result<(), FrameError> {
+        let is_busy = !may_read || self.frames.is_large();
+        let has_changed = std::mem::replace(&mut self.is_busy, is_busy) != is_busy;
+        if std::mem::take(&mut self.owes_alive) || has_changed {
+            append_frame(&if is_busy { ServerMessage::Busy } else { ServerMessage::Alive }, &mut self.out)?;
         }
         Ok(())
     }
@@ -323,6 +326,10 @@ impl ConnectionState {
                     }
                 }
             }
+            Done::Values(responded) => {
+                self.is_reading_values = false;
+                self.responses.extend(responded);
+            }
             Done::Scan { responded, bytes, reservation } => {
                 self.reserved.push(reservation);
                 self.scans -= 1;
@@ -332,28 +339,25 @@ impl ConnectionState {
         }
     }
 
-    /// Writes the finished responses and the next part of the readable gets. Values that are not in memory are read
-    /// during the write, and their responses are left for the next call.
-    async fn write_responses(&mut self, send: &mut SendStream) -> Result<(), ConnectionError> {
+    /// Encodes the finished responses and the next part of the readable gets. Starts to read the values that are not in
+    /// memory.
+    fn encode_responses(&mut self) -> Result<(), ConnectionError> {
         let mut frame = std::mem::take(&mut self.responses);
-        let (ids, pending) = self.read_from_memory(&mut frame);
-        if !frame.is_empty() {
-            self.append(frame)?;
+        if !self.is_reading_values {
+            let (ids, pending) = self.read_from_memory(&mut frame);
+            if !pending.is_empty() {
+                self.is_reading_values = true;
+                self.work.push(read_from_disk(self.service.clone(), self.principal.clone(), ids, pending).boxed());
+            }
         }
-        let writing = write_all(send, Bytes::from(std::mem::take(&mut self.out)));
-        // Only this connection waits for the disk.
-        let reading = read_from_disk(&self.service, &self.principal, ids, pending);
-        let (written, responses) = tokio::join!(writing, reading);
-        self.responses = responses;
-        self.reserved.clear();
-        Ok(written?)
+        if frame.is_empty() { Ok(()) } else { self.append(frame) }
     }
 
     /// Takes the next part of the readable gets, up to about [`FRAME_BYTES_TARGET`] of values. Adds the gets whose
     /// values are in memory to the frame, and returns the other gets with their ids.
     fn read_from_memory(&mut self, frame: &mut Vec<ClientResponse>) -> (Vec<u64>, Vec<PendingGet>) {
         let (mut ids, mut pending) = (Vec::new(), Vec::new());
-        // The values that the previous call has read count towards this part, because no pool reserves their memory.
+        // The values that were read from the disk count towards this part, because no pool reserves their memory.
         // Other responses must not count: a steady flow of large results would starve the gets.
         let values = frame.iter().filter(|responded| matches!(responded.response, Response::Got(_)));
         let mut bytes: usize = values.map(|responded| response_bytes(&responded.response)).sum();
@@ -400,94 +404,11 @@ impl ConnectionState {
     }
 }
 
-/// Returns the approximate size of a response in a frame.
-fn response_bytes(response: &Response) -> usize {
-    const FLAT: usize = 32;
-    FLAT + match response {
-        Response::Reply(reply) => reply.result_bytes(),
-        Response::Got(Some(item)) => item.value.len(),
-        Response::Scanned(page) => page.items.iter().map(ScanItem::bytes).sum(),
-        Response::Failed(failure) => failure.message.len(),
-        Response::Got(None) => 0,
-    }
-}
-
-fn got(item: Result<Option<Item>, Error>) -> Response {
-    item.map_or_else(|error| Response::Failed(failure(error)), Response::Got)
-}
-
-/// Returns the responses to gets whose values are not in memory.
-async fn read_from_disk(
-    service: &Service,
-    principal: &Principal,
-    ids: Vec<u64>,
-    gets: Vec<PendingGet>,
-) -> Vec<ClientResponse> {
-    if gets.is_empty() {
-        return Vec::new();
-    }
-    let items = service.read().finish_gets(principal, gets).await.unwrap_or_else(|error| vec![Err(error); ids.len()]);
-    ids.into_iter().zip(items).map(|(id, item)| ClientResponse { id, response: got(item) }).collect()
-}
-
-fn results_of(service: &Service, principal: &Principal) -> MemoryPool {
-    service.memory().results.for_account(service.auth().account(principal))
-}
-
-async fn write(service: Arc<Service>, principal: Arc<Principal>, batch: WriteBatch<Write>) -> Done {
-    let WriteBatch { requests, tags, bytes, result_bytes } = batch;
-    let (since, timeout) = (Instant::now(), tags.iter().map(|write| write.timeout).max().unwrap_or_default());
-    let mut reservation = Reservation::default();
-    let submitted = async {
-        reservation = results_of(&service, &principal).reserve(result_bytes, timeout / 2).await?;
-        service.write().submit(&principal, requests, timeout.saturating_sub(since.elapsed())).await
-    };
-    let response_of =
-        |reply: Result<_, _>| reply.map_or_else(|denial| Response::Failed(failure(denial)), Response::Reply);
-    let responses: Vec<Response> = match submitted.await {
-        Ok(replies) => replies.into_iter().map(response_of).collect(),
-        Err(error) => vec![Response::Failed(failure(error)); tags.len()],
-    };
-    reservation.shrink_to(responses.iter().map(response_bytes).sum());
-    let responded =
-        tags.into_iter().zip(responses).map(|(Write { id, .. }, response)| ClientResponse { id, response }).collect();
-    Done::Writes { responded, bytes, result_bytes, reservation }
-}
-
-async fn wait_for_barrier(
-    service: Arc<Service>,
-    principal: Arc<Principal>,
-    consistency: Consistency,
-    group: Gets,
-) -> Done {
-    let Gets { gets, timeout } = group;
-    // This only brings the permissions up to date. Each get is checked when its value is read.
-    let check = |permissions: &Permissions| gets.iter().try_for_each(|(_, key)| permissions.check(Need::Get(key)));
-    let outcome = match service.read().barrier(consistency, timeout).await {
-        Ok(()) => service.auth().permissions_for(&principal, &check).await.map(drop).map_err(failure),
-        Err(error) => Err(failure(error)),
-    };
-    Done::Barrier { consistency, gets, outcome }
-}
-
-async fn scan(service: Arc<Service>, principal: Arc<Principal>, scan: Scan) -> Done {
-    let Scan { id, range, bytes, limit, consistency, timeout } = scan;
-    let (reader, mut reservation) = (service.read(), Reservation::default());
-    let page: Result<ScanPage, Error> = async {
-        reader.barrier(consistency, timeout).await?;
-        reservation = results_of(&service, &principal).reserve(reader.page_bytes_max(), timeout / 2).await?;
-        reader.scan(&principal, range, limit.into()).await
-    }
-    .await;
-    let response = page.map_or_else(|error| Response::Failed(failure(error)), Response::Scanned);
-    reservation.shrink_to(response_bytes(&response));
-    Done::Scan { responded: ClientResponse { id, response }, bytes, reservation }
-}
-
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
     use kv_api::wire::{ClientRequest, Request};
+    use kv_api::{Item, ScanItem, ScanPage};
     use kv_core::testing::{FakeLog, anonymous};
 
     use super::*;
@@ -502,7 +423,7 @@ mod tests {
         let mut state = ConnectionState::new(FakeLog::alone().service(), anonymous());
         let request = Request::Get { key: Data::from("k"), consistency: Consistency::Stale };
         let get = ClientRequest { id: 0, request };
-        state.backlog.push(&state.service, &state.principal, get, TIMEOUT).await.unwrap();
+        state.backlog.push(&state.service, &state.principal, get, Duration::from_secs(5)).await.unwrap();
         state.readable.extend(state.backlog.take_gets(Consistency::Stale).gets);
         let mut frame = Vec::from_iter(responses.into_iter().map(|response| ClientResponse { id: 1, response }));
         state.read_from_memory(&mut frame);

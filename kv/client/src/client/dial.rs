@@ -1,0 +1,243 @@
+//! Connects to a node: name lookup, TCP, TLS, hellos.
+//!
+//! The handshakes with several nodes, and with several addresses of one name, are staggered, and the first that succeeds
+//! wins (Happy Eyeballs, RFC 8305). So a dead node delays a connection only briefly. Only the winner gets a hello, which
+//! may cost it the hashing of a password.
+
+use std::fmt::Display;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use consensus_api::ClusterId;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use rustls::{AlertDescription, CertificateError};
+use rustls_pki_types::ServerName;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_rustls::TlsConnector;
+
+use crate::Credentials;
+use crate::tls::ClientTls;
+use crate::wire::{
+    ALPN, ClientHello, Failure, HelloError, HelloRejection, Purpose, RECORD_BYTES_MAX, ServerHello, Welcome, hello,
+};
+
+/// The bounds of the time limit for each of name lookup, TCP, TLS and hellos. It is a quarter of the request timeout.
+const STEP_TIMEOUT_MIN: Duration = Duration::from_millis(1500);
+const STEP_TIMEOUT_MAX: Duration = Duration::from_secs(10);
+/// The time between attempts at different nodes.
+const NODE_DELAY: Duration = Duration::from_millis(50);
+/// The time between attempts at the addresses of one name: the recommended minimum of RFC 8305 §5.
+const ATTEMPT_DELAY: Duration = Duration::from_millis(100);
+/// The maximum number of addresses to try for one name.
+const ATTEMPTS_MAX: usize = 16;
+/// The minimum time limit for hellos with credentials: the node may hash a password, and ask the leader.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) type Stream = tokio_rustls::client::TlsStream<TcpStream>;
+
+/// Why a connection failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum DialError {
+    #[error("{0}")]
+    Unreachable(String),
+    /// A server has responded, but TLS has failed.
+    #[error("{0}")]
+    Tls(String),
+    /// The node cannot accept the client now.
+    #[error("{}", .0.message)]
+    Unavailable(Failure),
+    #[error(transparent)]
+    Hello(HelloError),
+}
+
+impl DialError {
+    /// Returns whether a retry cannot succeed.
+    pub(super) fn is_permanent(&self) -> bool {
+        matches!(self, DialError::Hello(HelloError::Version { .. } | HelloError::Rejected(_)))
+    }
+}
+
+/// A connection after its TLS handshake.
+#[derive(Debug)]
+pub(super) struct Connected {
+    pub(super) stream: Stream,
+    pub(super) target: SocketAddr,
+    /// The duration of the TLS handshake. That of TCP's would be too short behind a proxy.
+    pub(super) round_trip: Duration,
+}
+
+/// A connection whose hellos were exchanged.
+pub(super) type Dialed = (Connected, Welcome);
+
+/// Opens connections.
+#[derive(Debug)]
+pub(super) struct Dialer {
+    tls: ClientTls,
+    credentials: Option<Credentials>,
+    step_timeout: Duration,
+}
+
+impl Dialer {
+    pub(super) fn new(tls: ClientTls, credentials: Option<Credentials>, request_timeout: Duration) -> Dialer {
+        Dialer { tls, credentials, step_timeout: (request_timeout / 4).clamp(STEP_TIMEOUT_MIN, STEP_TIMEOUT_MAX) }
+    }
+
+    /// Opens a connection for requests to one of these nodes, each `host:port`. Returns the outcome with the address of
+    /// the node whose handshake succeeded, or else of a node that failed.
+    pub(super) async fn dial(
+        &self,
+        addresses: &[String],
+        cluster: Option<ClusterId>,
+    ) -> (String, Result<Dialed, DialError>) {
+        let connector = self.connector().await;
+        let attempts = addresses.iter().map(|address| self.resolve_and_connect(&connector, address)).collect();
+        let (position, connected) = first_success(attempts, NODE_DELAY).await;
+        let address = addresses.get(position).cloned().unwrap_or_default();
+        let outcome = async { self.greet(&address, connected?, cluster, Purpose::Requests, &[]).await }.await;
+        (address, outcome)
+    }
+
+    /// Opens the connection of a watch, and sends the frame with its request.
+    pub(super) async fn dial_watch(
+        &self,
+        target: SocketAddr,
+        cluster: ClusterId,
+        request: &[u8],
+    ) -> Result<Stream, DialError> {
+        let address = target.to_string();
+        let connected = self.connect(&self.connector().await, &address, target).await?;
+        Ok(self.greet(&address, connected, Some(cluster), Purpose::Watch, request).await?.0.stream)
+    }
+
+    async fn connector(&self) -> TlsConnector {
+        let mut config = self.tls.config(ALPN).await;
+        config.max_fragment_size = Some(RECORD_BYTES_MAX);
+        TlsConnector::from(Arc::new(config))
+    }
+
+    /// Resolves `host:port`, and completes a handshake with one of its addresses.
+    async fn resolve_and_connect(&self, connector: &TlsConnector, address: &str) -> Result<Connected, DialError> {
+        let targets = self.step(address, tokio::net::lookup_host(address)).await?;
+        let attempts = targets.take(ATTEMPTS_MAX).map(|target| self.connect(connector, address, target)).collect();
+        first_success(attempts, ATTEMPT_DELAY).await.1
+    }
+
+    async fn connect(
+        &self,
+        connector: &TlsConnector,
+        address: &str,
+        target: SocketAddr,
+    ) -> Result<Connected, DialError> {
+        let socket = self.step(address, TcpStream::connect(target)).await?;
+        socket.set_nodelay(true).map_err(|error| failed(address, &error))?;
+        // The server name here is a placeholder: the verifier in `tls` checks the name in the certificate.
+        let (name, began) = (ServerName::from(target.ip()), Instant::now());
+        let stream = self.step(address, connector.connect(name, socket)).await?;
+        Ok(Connected { stream, target, round_trip: began.elapsed() })
+    }
+
+    async fn step<T>(&self, address: &str, step: impl Future<Output = io::Result<T>>) -> Result<T, DialError> {
+        timeout(self.step_timeout, step).await.map_err(|_| late(address))?.map_err(|error| failed(address, &error))
+    }
+
+    /// Sends the hello and `first_frame`, and reads the node's hello.
+    async fn greet(
+        &self,
+        address: &str,
+        mut connected: Connected,
+        cluster: Option<ClusterId>,
+        purpose: Purpose,
+        first_frame: &[u8],
+    ) -> Result<Dialed, DialError> {
+        let ours = ClientHello { cluster, credentials: self.credentials.clone(), purpose };
+        let limit = if ours.credentials.is_some() { self.step_timeout.max(LOGIN_TIMEOUT) } else { self.step_timeout };
+        let bytes = [&hello::encode(&ours).map_err(DialError::Hello)?, first_frame].concat();
+        let exchanged = timeout(limit, exchange_hellos(address, &mut connected.stream, &bytes)).await;
+        let rejection = match exchanged.map_err(|_| late(address))?? {
+            ServerHello::Welcome(welcome) => match cluster.filter(|client| *client != welcome.cluster) {
+                Some(client) => HelloRejection::OtherCluster { node: welcome.cluster, client },
+                None => return Ok((connected, welcome)),
+            },
+            ServerHello::Rejected(rejection) => rejection,
+            ServerHello::Unavailable(Failure { code, message }) => {
+                return Err(DialError::Unavailable(Failure { code, message: format!("{address}: {message}") }));
+            }
+        };
+        Err(DialError::Hello(HelloError::Rejected(rejection)))
+    }
+}
+
+/// Starts each attempt when the previous one has failed, or has run for `delay`. Returns the first success with its
+/// position. If all attempts fail, returns the first failure of TLS, which says more than the others, or else the first
+/// failure.
+async fn first_success(
+    attempts: Vec<impl Future<Output = Result<Connected, DialError>>>,
+    delay: Duration,
+) -> (usize, Result<Connected, DialError>) {
+    let (mut waiting, mut running, mut failures) =
+        (attempts.into_iter().enumerate(), FuturesUnordered::new(), Vec::new());
+    loop {
+        if let Some((position, attempt)) = waiting.next() {
+            running.push(async move { (position, attempt.await) });
+        }
+        tokio::select! {
+            biased;
+            finished = running.next() => match finished {
+                Some(success @ (_, Ok(_))) => return success,
+                Some(failure) => failures.push(failure),
+                None => break,
+            },
+            () = sleep(delay), if waiting.len() > 0 => {}
+        }
+    }
+    let failure = failures.into_iter().min_by_key(|(_, outcome)| !matches!(outcome, Err(DialError::Tls(_))));
+    failure.unwrap_or_else(|| (0, Err(DialError::Unreachable("there is no address".to_owned()))))
+}
+
+async fn exchange_hellos(address: &str, stream: &mut Stream, ours: &[u8]) -> Result<ServerHello, DialError> {
+    let lost = |error| failed(address, &error);
+    stream.write_all(ours).await.map_err(lost)?;
+    stream.flush().await.map_err(lost)?;
+    let mut prefix = [0; hello::PREFIX_BYTES];
+    stream.read_exact(&mut prefix).await.map_err(lost)?;
+    let mut body = vec![0; hello::body_bytes(prefix).map_err(DialError::Hello)?];
+    stream.read_exact(&mut body).await.map_err(lost)?;
+    hello::decode(&body).map_err(DialError::Hello)
+}
+
+fn late(address: &str) -> DialError {
+    DialError::Unreachable(format!("{address} did not respond"))
+}
+
+/// Describes why a connection failed. TLS errors get messages of their own, because theirs contain certificate dumps.
+fn failed(address: &str, error: &io::Error) -> DialError {
+    use rustls::Error::{AlertReceived, InvalidCertificate, InvalidMessage};
+    let tls = |reason: &dyn Display| DialError::Tls(format!("{address}: {reason}"));
+    match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
+        Some(AlertReceived(AlertDescription::NoApplicationProtocol) | InvalidMessage(_)) => DialError::Tls(format!(
+            "{address} serves another protocol, such as HTTP: use the node's port for peers, by default 1000 lower"
+        )),
+        Some(
+            AlertReceived(AlertDescription::CertificateExpired)
+            | InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. }),
+        ) => tls(&"a certificate has expired"),
+        Some(AlertReceived(_) | InvalidCertificate(_)) => {
+            tls(&"the node and this client do not have certificates from the same cluster")
+        }
+        Some(other) => tls(other),
+        None => DialError::Unreachable(format!("{address}: {}", describe(error))),
+    }
+}
+
+/// Describes why an open connection has ended.
+pub(super) fn describe(error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::UnexpectedEof => "the node closed the connection".to_owned(),
+        _ => error.to_string(),
+    }
+}

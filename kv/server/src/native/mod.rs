@@ -1,0 +1,110 @@
+//! Serves the native client protocol, which [`kv_api::wire`] defines.
+//!
+//! ```text
+//!   listener ─▶ hello ─┬─ requests ─▶ backlog ─┬─ writes ─▶ Writer::execute_all: an entry, perhaps a shared one
+//!                      │                       └─ reads ──▶ a shared read barrier, tables
+//!                      └─ a watch ─▶ Watcher
+//! ```
+//!
+//! One task on one of the port's threads serves the requests of a connection. In each iteration it reads what has
+//! arrived, passes on the queued writes, waits for a read barrier for the queued gets, and writes the finished
+//! responses. So batches grow with the load, and a single request does not wait. Large groups of requests take several
+//! iterations; `pipeline.rs` explains why.
+
+mod backlog;
+mod connection;
+mod hello;
+mod incoming;
+mod outgoing;
+mod pipeline;
+#[cfg(test)]
+mod tests;
+mod timing;
+mod watch;
+mod work;
+
+use std::sync::Arc;
+
+use consensus_api::Event;
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use kv_api::wire::{Failure, Leader, Purpose};
+use kv_core::listener::{Accepted, Handler, Listener};
+use kv_core::{Error, Service};
+use tokio::runtime::Handle;
+use tokio::sync;
+use tokio::task::{JoinHandle, JoinSet};
+
+/// What all connections share.
+struct Shared {
+    service: Arc<Service>,
+    leader: sync::watch::Sender<Leader>,
+    watch_runtime: Handle,
+}
+
+/// Encodes an error for a client.
+fn failure(error: impl Into<Error>) -> Failure {
+    let error = error.into();
+    Failure { code: error.code(), message: error.to_string() }
+}
+
+/// Spawns a task that serves the port until `stop` completes. The task then stops reading requests, and waits up to
+/// five seconds for the requests in progress.
+///
+/// Requests run on the port's threads. Watches run on `watch_runtime`, because the feed handles a whole revision at
+/// once, and a range delete may have half a million events.
+pub fn spawn(
+    listener: Arc<Listener>,
+    service: Arc<Service>,
+    watch_runtime: Handle,
+    stop: BoxFuture<'static, ()>,
+) -> JoinHandle<()> {
+    listener.runtime().spawn(async move {
+        let shared = Arc::new(Shared { service, leader: Default::default(), watch_runtime });
+        let of_handler = shared.clone();
+        let handler: Handler = Arc::new(move |accepted| Box::pin(serve(of_handler.clone(), accepted)));
+        tokio::select! {
+            biased;
+            () = follow_leader(&shared) => {}
+            () = listener.serve(handler, stop) => {}
+        }
+    })
+}
+
+/// Keeps the leader that the connections announce up to date, forever.
+async fn follow_leader(shared: &Shared) {
+    let mut events = shared.service.status().events();
+    let update = || {
+        let now = hello::leader(&shared.service);
+        shared.leader.send_if_modified(|known| std::mem::replace(known, now.clone()) != now);
+    };
+    update();
+    while let Some(event) = events.next().await {
+        if matches!(event, Event::Role(_)) {
+            update();
+        }
+    }
+    std::future::pending().await
+}
+
+/// Serves a client until it disconnects or the node stops.
+async fn serve(shared: Arc<Shared>, Accepted { mut stream, caller, counted, mut stopped }: Accepted) {
+    let (from, leader) = (caller.address, shared.leader.subscribe());
+    let greeted = tokio::select! {
+        greeted = Box::pin(hello::exchange(&shared.service, caller, &counted, &mut *stream)) => greeted,
+        _ = stopped.changed() => return,
+    };
+    let hello::Greeted { principal, purpose, busy: _busy } = match greeted {
+        Ok(greeted) => greeted,
+        Err(error) => return tracing::debug!(%from, %error, "client not accepted"),
+    };
+    match purpose {
+        Purpose::Requests => connection::serve(shared.service.clone(), principal, stream, leader, stopped).await,
+        Purpose::Watch => {
+            // Dropping this set stops the watch.
+            let mut task = JoinSet::new();
+            task.spawn_on(watch::serve(shared.service.clone(), principal, stream, stopped), &shared.watch_runtime);
+            task.join_next().await;
+        }
+    }
+}

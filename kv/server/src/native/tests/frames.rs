@@ -1,0 +1,92 @@
+//! What a connection says about its liveness, and why it closes, as raw frames.
+
+use std::time::Duration;
+
+use kv_api::wire::{ClientRequest, FrameReader, Leader, Requests, ServerMessage, append_frame};
+use kv_core::testing::{FakeLog, anonymous};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+use tokio::sync::watch;
+
+use super::{WINDOW, get, put};
+use crate::native::connection;
+
+struct RawClient {
+    stream: DuplexStream,
+    frames: FrameReader,
+    _senders: (watch::Sender<Leader>, watch::Sender<()>),
+}
+
+impl RawClient {
+    fn connect(log: &std::sync::Arc<FakeLog>) -> RawClient {
+        let ((stream, served), (leader, stop)) =
+            (tokio::io::duplex(4 << 20), (watch::Sender::default(), watch::Sender::new(())));
+        tokio::spawn(connection::serve(
+            log.service(),
+            anonymous(),
+            Box::new(served),
+            leader.subscribe(),
+            stop.subscribe(),
+        ));
+        RawClient { stream, frames: FrameReader::new(), _senders: (leader, stop) }
+    }
+
+    async fn exchange(&mut self, bytes: &[u8]) -> ServerMessage {
+        self.stream.write_all(bytes).await.unwrap();
+        while !self.frames.has_frame() {
+            let read = tokio::time::timeout(Duration::from_secs(20), self.stream.read_buf(self.frames.space())).await;
+            assert_ne!(read.unwrap().unwrap(), 0);
+        }
+        self.frames.next_message().unwrap().unwrap()
+    }
+}
+
+fn frame(requests: impl IntoIterator<Item = ClientRequest>) -> Vec<u8> {
+    let mut frame = Vec::new();
+    append_frame(&Requests { timeout_ms: 60_000, requests: requests.into_iter().collect() }, &mut frame).unwrap();
+    frame
+}
+
+#[tokio::test]
+async fn a_probe_gets_its_response_while_a_write_waits_for_the_log() {
+    let log = FakeLog::alone();
+    let (mut client, _closed) = (RawClient::connect(&log), log.gate.lock().await);
+    assert_eq!(client.exchange(&[frame([put(1, 1)]), frame([])].concat()).await, ServerMessage::Alive);
+}
+
+#[tokio::test]
+async fn a_frame_that_arrives_slowly_is_acknowledged() {
+    let (mut client, frame) = (RawClient::connect(&FakeLog::alone()), frame([put(1, 10_000)]));
+    assert_eq!(client.exchange(&self::frame([])).await, ServerMessage::Alive);
+    for part in [&frame[..4000], &frame[4000..8000]] {
+        tokio::time::sleep(Duration::from_millis(3)).await;
+        assert_eq!(client.exchange(part).await, ServerMessage::Alive);
+    }
+    assert!(matches!(client.exchange(&frame[8000..]).await, ServerMessage::Responses(_)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_says_when_it_stops_reading_and_when_it_reads_again() {
+    let log = FakeLog::alone();
+    *log.barrier_delay.lock() = Duration::from_secs(1);
+    let mut client = RawClient::connect(&log);
+    let full = frame((0..WINDOW as u64).map(|id| get(id, "k", kv_api::protocol::Consistency::Linearizable)));
+    assert_eq!(client.exchange(&full).await, ServerMessage::Busy);
+    assert!(matches!(client.exchange(&[]).await, ServerMessage::Responses(_)));
+    assert_eq!(client.exchange(&[]).await, ServerMessage::Alive);
+}
+
+#[tokio::test]
+async fn a_node_is_busy_until_it_has_decoded_a_large_frame() {
+    let log = FakeLog::alone();
+    let (mut client, _closed, frame) = (RawClient::connect(&log), log.gate.lock().await, frame([put(1, 1 << 20)]));
+    assert_eq!(client.exchange(&frame[..100]).await, ServerMessage::Busy);
+    client.stream.write_all(&frame[100..]).await.unwrap();
+    while client.exchange(&[]).await == ServerMessage::Busy {}
+    assert_eq!(client.exchange(&self::frame([])).await, ServerMessage::Alive);
+}
+
+#[tokio::test]
+async fn an_oversized_frame_closes_the_connection_with_the_reason() {
+    let closed = RawClient::connect(&FakeLog::alone()).exchange(&u32::MAX.to_le_bytes()).await;
+    assert!(matches!(&closed, ServerMessage::Closed(reason) if reason.contains("over the limit")), "{closed:?}");
+}
