@@ -1,4 +1,7 @@
-//! Compaction of the tables on a disk with little free space.
+//! Compaction of the tables: garbage collection in the value files, and compaction on a disk with little free space.
+//!
+//! A value file is deleted when its last value is. Only if the deleted values exceed a budget are the oldest files
+//! rewritten, which have had the most time to become empty.
 //!
 //! A compaction writes its output before it deletes its input, and a write to a full disk is fatal. So background
 //! compaction stops while its output may not fit, and deleted data is removed in steps that do fit.
@@ -12,32 +15,58 @@ use crate::generations::Generation;
 
 /// To reclaim space, value files are rewritten while more than one in this many bytes belongs to a deleted value.
 const BYTES_PER_DELETED_BYTE: u64 = 16;
-/// The same for the background compaction.
-const BACKGROUND_BYTES_PER_DELETED_BYTE: u64 = 4;
+/// The budget for the deleted values in a table's value files is half the size of the other values, plus this size.
+const DELETED_BYTES_BASE: u64 = 64 << 20;
+/// One step of the garbage collection rewrites one in this many value files.
+const FILES_PER_COLLECTED_FILE: u64 = 4;
+/// The maximum number of value files in one step. The table is not compacted otherwise meanwhile, and a shutdown waits.
+const COLLECTED_FILES_MAX: u64 = 32;
 const UNBOUNDED: Option<&[u8]> = None;
 
 impl Generation {
-    /// Sets which files are compacted automatically. Does nothing during a manual compaction.
+    /// Sets whether the sorted files are compacted automatically. Does nothing during a manual compaction.
     ///
-    /// RocksDB rewrites the oldest value files whenever a compaction passes their keys, even if they contain nothing to
-    /// drop. So a table gets [`Background::AllFiles`] only while its value files hold many deleted values.
+    /// It also ends RocksDB's own garbage collection, which rewrites the oldest value files whenever a compaction passes
+    /// their keys, even if they contain nothing to drop. [`Generation::collect_garbage`] replaces it.
     pub(crate) fn set_background(&self, allowed: Background) -> Result<(), StorageError> {
         let Some(mut current) = self.background.try_lock() else { return Ok(()) };
-        for (family, current) in self.families().into_iter().zip(current.iter_mut()) {
-            let is_dense = self.property(family, "rocksdb.num-blob-files")? > 0
-                && !self.has_deleted_values(family, BACKGROUND_BYTES_PER_DELETED_BYTE)?;
-            let wanted = if allowed == Background::AllFiles && is_dense { Background::SortedFiles } else { allowed };
-            if std::mem::replace(current, wanted) != wanted {
-                self.configure(family, wanted, wanted.age_cutoff())?;
-            }
+        let wanted = if allowed == Background::AllFiles { Background::SortedFiles } else { allowed };
+        if *current != wanted {
+            self.families().into_iter().try_for_each(|family| self.configure(family, wanted, wanted.age_cutoff()))?;
+            *current = wanted;
         }
         Ok(())
     }
 
-    /// Returns whether more than one in `bytes_per_deleted_byte` bytes of the value files belongs to a deleted value.
-    fn has_deleted_values(&self, family: &ColumnFamily, bytes_per_deleted_byte: u64) -> Result<bool, StorageError> {
+    /// Returns the size of a table's value files, and of the deleted values in them.
+    fn value_bytes(&self, family: &ColumnFamily) -> Result<(u64, u64), StorageError> {
         let deleted_bytes = self.property(family, "rocksdb.live-blob-file-garbage-size")?;
-        Ok(deleted_bytes > self.property(family, "rocksdb.live-blob-file-size")? / bytes_per_deleted_byte)
+        Ok((self.property(family, "rocksdb.live-blob-file-size")?, deleted_bytes))
+    }
+
+    /// Returns how many value files of a table can be rewritten within `free_bytes`.
+    fn fitting_files(&self, family: &ColumnFamily, free_bytes: u64) -> Result<u64, StorageError> {
+        let sorted_bytes = self.property(family, "rocksdb.live-sst-files-size")?;
+        Ok(free_bytes.saturating_sub(sorted_bytes) / FileSizes::of(self.path()).largest_value_file_bytes.max(1))
+    }
+
+    /// Rewrites the oldest value files of each table whose deleted values exceed their budget, as far as they fit into
+    /// `free_bytes`. Returns whether it has rewritten any.
+    pub(crate) fn collect_garbage(&self, free_bytes: u64) -> Result<bool, StorageError> {
+        // On a small disk, the garbage alone must not use up the free space.
+        let (base_bytes, mut has_rewritten) = (DELETED_BYTES_BASE.min(free_bytes / 4), false);
+        for family in self.families() {
+            let (bytes, deleted_bytes) = self.value_bytes(family)?;
+            if deleted_bytes > base_bytes + bytes.saturating_sub(deleted_bytes) / 2 {
+                let wanted = self.property(family, "rocksdb.num-blob-files")?.div_ceil(FILES_PER_COLLECTED_FILE);
+                let count = wanted.min(COLLECTED_FILES_MAX).min(self.fitting_files(family, free_bytes)?);
+                if count > 0 {
+                    self.rewrite_oldest_values(family, count)?;
+                    has_rewritten = true;
+                }
+            }
+        }
+        Ok(has_rewritten)
     }
 
     /// Removes deleted records from each table whose compaction fits into `free_bytes`, along with the value files that
@@ -55,11 +84,10 @@ impl Generation {
     /// Rewrites as many of the oldest value files as fit into `free_bytes`, dropping their deleted values. Returns
     /// false if no file fits, or if too little is deleted.
     pub(crate) fn rewrite_values(&self, free_bytes: u64) -> Result<bool, StorageError> {
-        let file_bytes = FileSizes::of(self.path()).largest_value_file_bytes.max(1);
         for family in self.families() {
-            let sorted_bytes = self.property(family, "rocksdb.live-sst-files-size")?;
-            let fitting = free_bytes.saturating_sub(sorted_bytes) / file_bytes;
-            if fitting > 0 && self.has_deleted_values(family, BYTES_PER_DELETED_BYTE)? {
+            let (fitting, (bytes, deleted_bytes)) =
+                (self.fitting_files(family, free_bytes)?, self.value_bytes(family)?);
+            if fitting > 0 && deleted_bytes > bytes / BYTES_PER_DELETED_BYTE {
                 self.rewrite_oldest_values(family, fitting)?;
                 return Ok(true);
             }
@@ -70,13 +98,11 @@ impl Generation {
     /// Rewrites every value file of the tables that have deleted values once, in steps that fit into `free_bytes`.
     /// Returns false if no file fits.
     pub(crate) fn rewrite_all_values(&self, free_bytes: u64) -> Result<bool, StorageError> {
-        let file_bytes = FileSizes::of(self.path()).largest_value_file_bytes.max(1);
         for family in self.families() {
             // Files that are written meanwhile do not count, or this would never end under load.
             let mut files_left = self.property(family, "rocksdb.num-blob-files")?;
             while files_left > 0 && self.property(family, "rocksdb.live-blob-file-garbage-size")? > 0 {
-                let sorted_bytes = self.property(family, "rocksdb.live-sst-files-size")?;
-                let fitting = free_bytes.saturating_sub(sorted_bytes) / file_bytes;
+                let fitting = self.fitting_files(family, free_bytes)?;
                 if fitting == 0 {
                     return Ok(false);
                 }
@@ -94,16 +120,14 @@ impl Generation {
     }
 
     fn compact_family(&self, family: &ColumnFamily, age_cutoff: f64) -> Result<(), StorageError> {
-        let backgrounds = self.background.lock();
-        let at = self.families().into_iter().position(|other| std::ptr::eq(other, family));
-        let background = at.map_or(Background::Nothing, |at| backgrounds[at]);
+        let background = self.background.lock();
         self.configure(family, Background::Nothing, age_cutoff)?;
         let mut options = CompactOptions::default();
         // Without this, RocksDB may only move the files to the last level. It does so even if one file ends with the
         // tombstone of the other file's first key, and the deleted value then stays.
         options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
         self.db.compact_range_cf_opt(family, UNBOUNDED, UNBOUNDED, &options);
-        self.configure(family, background, background.age_cutoff())?;
+        self.configure(family, *background, background.age_cutoff())?;
         check_background(&self.db)
     }
 

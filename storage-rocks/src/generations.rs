@@ -53,8 +53,8 @@ pub(crate) struct Generation {
     // Dropped, and so closed, before `directory` removes the files.
     pub(crate) db: DB,
     pub(crate) names: Arc<[String]>,
-    /// The background compaction of each table. The mutex is held during a manual compaction.
-    pub(crate) background: Mutex<Vec<Background>>,
+    /// The background compaction of the tables. The mutex is held during a manual compaction.
+    pub(crate) background: Mutex<Background>,
     /// A description of the damage, once the tables are known to need a [repair](crate::repair).
     pub(crate) damage: OnceLock<String>,
     number: u64,
@@ -97,7 +97,7 @@ impl Generation {
         let generation = Generation {
             db,
             names: names.clone(),
-            background: Mutex::new(vec![background; names.len()]),
+            background: Mutex::new(background),
             damage: OnceLock::new(),
             number,
             directory: GenerationDir { path, delete_on_drop: AtomicBool::new(false) },
@@ -117,7 +117,7 @@ impl Generation {
         let db = DB::open_cf_descriptors_read_only(&options, path, families, false)
             .map_err(StorageError::rocks("open the tables of a snapshot"))?;
         let directory = GenerationDir { path: path.to_owned(), delete_on_drop: AtomicBool::new(false) };
-        let (background, damage) = (Mutex::new(vec![Background::Nothing; names.len()]), OnceLock::new());
+        let (background, damage) = (Mutex::new(Background::Nothing), OnceLock::new());
         Ok(Generation { db, names: names.clone(), background, damage, number: 0, directory })
     }
 

@@ -25,6 +25,9 @@ pub struct DiskSpace {
 impl RocksStore {
     /// Measures the disk, and limits background compaction to what fits. Call it about once per second.
     ///
+    /// The first call ends RocksDB's own garbage collection in the value files. So a caller must also call
+    /// [`RocksStore::collect_garbage`].
+    ///
     /// # Errors
     /// Fails if the file system cannot be measured.
     pub fn check_space(&self) -> Result<DiskSpace, StorageError> {
@@ -61,6 +64,16 @@ impl RocksStore {
     /// Fails if the reserve file cannot be truncated and synced.
     pub fn release_reserve(&self) -> Result<(), StorageError> {
         self.reserve.lock().release()
+    }
+
+    /// Rewrites the oldest quarter of a table's value files if its deleted values exceed their budget: half the size of
+    /// its other values, plus 64 MiB or a quarter of `free_bytes` if that is less. Rewrites at most 32 files, and only as
+    /// many as fit into `free_bytes`. Returns whether it has rewritten any file, in which case another call may free more.
+    ///
+    /// # Errors
+    /// Fails if RocksDB reports an error.
+    pub fn collect_garbage(&self, free_bytes: u64) -> Result<bool, StorageError> {
+        self.tables().live().collect_garbage(free_bytes)
     }
 
     /// Frees the space of all trimmed entries. A trim alone deletes only some of their files. A file of the archive

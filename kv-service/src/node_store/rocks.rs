@@ -110,6 +110,10 @@ impl Disk for RocksDisk {
         Ok(self.0.compact_tables(live_bytes)?)
     }
 
+    fn collect_garbage(&self, free_bytes: u64) -> Result<bool, BoxError> {
+        Ok(self.0.collect_garbage(free_bytes)?)
+    }
+
     fn rewrite_values(&self) -> Result<bool, BoxError> {
         Ok(self.0.rewrite_values()?)
     }

@@ -32,6 +32,10 @@ pub trait Disk: Send + Sync {
     /// Frees the reserved space.
     fn release_reserve(&self) -> Result<(), BoxError>;
 
+    /// Performs one step of freeing the space of deleted values if they exceed the store's budget, and writes at most
+    /// `free_bytes`. Returns whether another call may free more.
+    fn collect_garbage(&self, free_bytes: u64) -> Result<bool, BoxError>;
+
     /// Frees the space of trimmed entries.
     fn compact_log(&self) -> Result<(), BoxError>;
 

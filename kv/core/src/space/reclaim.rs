@@ -54,8 +54,8 @@ impl Schedule {
     }
 }
 
-/// Keeps the reserve allocated, and reclaims space whenever the disk is nearly full and a compaction may help. This
-/// task also serves defragmentation requests, so that only one compaction runs at a time.
+/// Keeps the reserve allocated, collects garbage, and reclaims space whenever the disk is nearly full and a compaction
+/// may help. This task also serves defragmentation requests, so that only one compaction runs at a time.
 pub(super) async fn run(monitor: &SpaceMonitor, disk: &Arc<dyn Disk>) {
     let mut measurements = monitor.latest.subscribe();
     let (mut no_reserve, mut failure) = (Warning::default(), Warning::default());
@@ -80,7 +80,10 @@ pub(super) async fn run(monitor: &SpaceMonitor, disk: &Arc<dyn Disk>) {
         } else if space.free_bytes() < margin_bytes && logged_bytes - trimmed_at_bytes > margin_bytes / 8 {
             trim_log(&*monitor.backend.log, disk, &mut lagging).await
         } else {
-            continue;
+            // Snapshots keep the old files for a while, so a step must leave free space for the writes meanwhile.
+            let collected = on_disk(disk, move |disk| disk.collect_garbage(space.free_bytes() / 2)).await;
+            let Err(error) = collected else { continue };
+            Err(error)
         };
         match &outcome {
             Ok(()) => trimmed_at_bytes = logged_bytes,
