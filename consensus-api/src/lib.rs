@@ -101,7 +101,7 @@ pub use replicated_log::{
     Applied, Event, EventStream, ReplicaStatus, ReplicatedLog, RequestError, Stalls, StatusPredicate,
 };
 pub use snapshot::{SnapshotFile, SnapshotId, SnapshotManifest, SnapshotStore};
-pub use state_machine::{AppliedState, DigestTask, EntryAction, StateMachine};
+pub use state_machine::{AppliedState, DigestTask, EntryAction, StateMachine, TableWriter, WriteTask};
 pub use store::{LogCounter, LogCounts, ReadApplied, ScrubCounts, ScrubStep, Store, StoreCounts};
 pub use store_error::StoreError;
 pub use tables::{Table, TableBatch, TableRead, Tables, Visit};

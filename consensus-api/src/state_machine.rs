@@ -125,6 +125,13 @@ fn membership_hash(membership: &Membership) -> u64 {
 /// true, the task returns `None`.
 pub type DigestTask = Box<dyn FnOnce(&dyn Fn() -> bool) -> Result<Option<(LogIndex, [u8; 32])>, StoreError> + Send>;
 
+/// A task that waits on any thread for one step of [`StateMachine::begin_write_tables`], while the state machine applies
+/// further entries. It returns true if that step was the last.
+pub type WriteTask = Box<dyn FnOnce() -> Result<bool, StoreError> + Send>;
+
+/// The body of a thread that writes the tables. It returns when its state machine is dropped, or when a write fails.
+pub type TableWriter = Box<dyn FnOnce() -> Result<(), StoreError> + Send>;
+
 /// A deterministic state machine. Every replica applies the same entries in the same order, and must end in the same
 /// state.
 ///
@@ -171,6 +178,27 @@ pub trait StateMachine: Send + 'static {
     /// Writes any applied changes that the tables still lack, so that a snapshot of the tables covers every applied
     /// entry.
     fn write_tables(&mut self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    /// Returns a writer if the state machine writes its tables in the background. A replica calls this once, and runs
+    /// the writer on a thread of its own. Such a state machine also implements
+    /// [`begin_write_tables`](Self::begin_write_tables) and [`prepare_install`](Self::prepare_install).
+    fn table_writer(&mut self) -> Option<TableWriter> {
+        None
+    }
+
+    /// Begins one step of [`write_tables`](Self::write_tables), and returns a task that waits for it. The caller runs the
+    /// task, and repeats both until the task returns true. Entries may be applied in between. By default, this call
+    /// does all the work.
+    fn begin_write_tables(&mut self) -> Result<WriteTask, StoreError> {
+        self.write_tables()?;
+        Ok(Box::new(|| Ok(true)))
+    }
+
+    /// Waits until the [table writer](Self::table_writer) is idle. Call this directly before installing a snapshot, or
+    /// a write for the old tables could reach the new tables.
+    fn prepare_install(&mut self) -> Result<(), StoreError> {
         Ok(())
     }
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use consensus_api::{
     Applied, AppliedMembership, DigestTask, LogIndex, Record, SharedEntry, SnapshotId, SnapshotManifest, SnapshotStore,
-    StateMachine, StoreError, Transport,
+    StateMachine, StoreError, Transport, WriteTask,
 };
 use parking_lot::Mutex;
 
@@ -35,8 +35,8 @@ pub(crate) enum ApplierJob {
     ApplyNoops { epoch: u64, run: Record },
     /// Replace the tables by this received snapshot.
     Install(Arc<SnapshotManifest>),
-    /// Write every applied entry to the tables, then reply.
-    WriteTables(Sender<()>),
+    /// Begin a step of writing every applied entry to the tables, and return the task that waits for that step.
+    WriteTables(Sender<WriteTask>),
     /// Return the last index that would survive a power failure.
     Persisted(Sender<LogIndex>),
     /// Return the task that computes a digest of the tables.
@@ -153,9 +153,8 @@ impl Applier {
             }
             ApplierJob::Install(manifest) => self.install(&manifest)?,
             ApplierJob::WriteTables(reply) => {
-                self.machine.write_tables().map_err(fatal(FatalError::Machine))?;
                 // The receiver may have ended.
-                let _ = reply.send(());
+                let _ = reply.send(self.machine.begin_write_tables().map_err(fatal(FatalError::Machine))?);
             }
             ApplierJob::Persisted(reply) => {
                 // The receiver may have ended.
@@ -242,6 +241,7 @@ impl Applier {
         let outcome = if manifest.position.index <= applied {
             Ok(applied)
         } else {
+            self.machine.prepare_install().map_err(fatal(FatalError::Machine))?;
             match self.snapshots.install(manifest.id) {
                 Ok(()) => Ok(self.reload_machine(manifest)?),
                 Err(error) if error.is_fatal() => return Err(FatalError::SnapshotInstall(error.into())),

@@ -38,7 +38,7 @@
 //!                 │        │      │                reader     one thread, reads old entries from the log
 //!               writer  applier  reader            snapshots  two threads: one takes snapshots, one transfers them
 //!                          │                       digest     one thread, hashes the tables on request
-//!                        digest
+//!                 digest, table-writer             table-writer   one thread, if the state machine has a table writer
 //! ```
 //!
 //! A storage error, a broken invariant or a thread that exits stops the whole replica. The replica then fails all
@@ -98,6 +98,7 @@ use crate::completions::{Completion, Completions};
 use crate::consistency_check::ConsistencyCheck;
 use crate::digest_worker::{DIGEST_REQUESTS_MAX, DigestReply, DigestWorker};
 use crate::driver::{Driver, SharedStatus};
+use crate::error::fatal;
 use crate::handle::{ATTEMPT_TIMEOUT_MARGIN, SHUT_DOWN};
 use crate::pending::Pending;
 use crate::receiver::PeerMessage;
@@ -255,7 +256,8 @@ fn start_threads(
     completions: &Completions,
     shared: &SharedStatus,
 ) -> Result<Threads, ReplicaError> {
-    let Parts { log, transport, machine, snapshots: store } = parts;
+    let Parts { log, transport, mut machine, snapshots: store } = parts;
+    let table_writer = machine.table_writer();
     let (changes, change_receiver) = threads::channel();
     let (jobs, job_receiver) = threads::channel();
     let (log_reads, log_read_receiver) = threads::channel();
@@ -294,7 +296,7 @@ fn start_threads(
     }));
     // If the applier's thread did this, its lock could keep the first entry from the fast path.
     applier.lock().report_tick_interval();
-    let workers = vec![
+    let mut workers = vec![
         thread("writer", completions, {
             let (log, completions, counters) = (log.clone(), completions.clone(), shared.counters.clone());
             move || writer::run(&*log, &change_receiver, &completions, &counters)
@@ -311,6 +313,9 @@ fn start_threads(
         thread("transfers", completions, move || transfer_worker.run())?,
         thread("digest", completions, move || digest_worker.run())?,
     ];
+    if let Some(write) = table_writer {
+        workers.push(thread("table-writer", completions, move || write().map_err(fatal(FatalError::Machine)))?);
+    }
     Ok(Threads { workers, changes, applier, jobs, log_reads, snapshots, digests, is_stopping })
 }
 

@@ -13,6 +13,12 @@ pub enum KvError {
     /// The storage failed to read or write the tables. Its error names the remedy.
     #[error("the state machine's tables failed: {0}")]
     Tables(#[source] StoreError),
+    /// A write to the tables has failed on another thread or in an earlier call, so no further write is made.
+    #[error("{reason}")]
+    WriteFailed {
+        /// The text of the first failure, which names the remedy.
+        reason: String,
+    },
     /// A stored record is missing, cannot be decoded, or contradicts other records.
     #[error(
         "{what} is damaged: {reason}; stop the node, move the folders \"tables*\" and \"snapshots\" out of its data \

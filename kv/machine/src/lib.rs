@@ -33,7 +33,7 @@
 //!      │
 //!   sessions    the owners of keys: sessions with their replies, and leases
 //!      │
-//!   state       the index and the recent changes in memory; loaded from the tables, and flushed to them in batches
+//!   state       the index and the recent changes in memory; loaded from the tables; the table writer
 //!      │
 //!   tables      the stored format, over RocksDB or memory
 //!      │

@@ -43,7 +43,11 @@ impl SnapshotWorker {
     fn take(&self) -> Result<SnapshotOutcome, FatalError> {
         // The tables may lag, and the callers' writes must be in the snapshot. If the applier has exited, the replica
         // is about to stop.
-        let _written = self.ask_applier(ApplierJob::WriteTables);
+        while let Some(step) = self.ask_applier(ApplierJob::WriteTables) {
+            if step().map_err(fatal(FatalError::Machine))? {
+                break;
+            }
+        }
         match self.store.take() {
             Ok(manifest) => {
                 let index = manifest.position.index;

@@ -468,3 +468,27 @@ async fn proposals_succeed_during_a_membership_change() {
     });
     assert!(changed.is_ok() && puts.iter().all(Result::is_ok), "{changed:?}");
 }
+
+#[tokio::test]
+async fn entries_are_applied_while_a_snapshot_waits_for_the_tables() {
+    let machine = Counter::default();
+    let steps = machine.write_steps.clone();
+    let replica = start(&Arc::default(), machine, 16);
+    steps.hold();
+    let (_no_store, ()) = tokio::join!(replica.snapshot(), async {
+        while steps.begun() == 0 {
+            tokio::task::yield_now().await;
+        }
+        let applied = replica.propose(Bytes::from("x"), TEST_TIMEOUT).await;
+        steps.release();
+        applied.unwrap();
+    });
+    assert_eq!(steps.begun(), 2, "the snapshot waits for the last step");
+}
+
+#[tokio::test]
+async fn a_failure_of_the_table_writer_stops_an_idle_replica() {
+    let replica = start(&Arc::default(), Counter { table_writer_fails: true, ..Counter::default() }, 16);
+    let reason = replica.stopped().await.unwrap_err();
+    assert!(matches!(&reason, FatalError::Machine(error) if error.downcast_ref::<Failure>().is_some()), "{reason}");
+}

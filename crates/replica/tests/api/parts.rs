@@ -256,6 +256,10 @@ pub struct Counter {
     pub ticks: Arc<AtomicU64>,
     /// Digests can be paused here.
     pub digests: Arc<Gate>,
+    /// The steps of a write to the tables can be paused here. Each write takes two steps.
+    pub write_steps: Arc<Gate>,
+    /// Has a table writer, which fails at once.
+    pub table_writer_fails: bool,
     /// Never waits for a disk.
     pub is_quick: bool,
     /// The number of batches that the applier's thread has applied.
@@ -297,6 +301,18 @@ impl StateMachine for Counter {
 
     fn tick_interval(&self) -> Option<Duration> {
         self.ticks_after.filter(|from| self.count >= *from).map(|_| Duration::from_secs(1))
+    }
+
+    fn table_writer(&mut self) -> Option<TableWriter> {
+        self.table_writer_fails.then(|| -> TableWriter { Box::new(|| Err(Failure("no free space").into())) })
+    }
+
+    fn begin_write_tables(&mut self) -> Result<WriteTask, StoreError> {
+        let gate = self.write_steps.clone();
+        Ok(Box::new(move || {
+            gate.pass();
+            Ok(gate.begun().is_multiple_of(2))
+        }))
     }
 
     fn flush(&mut self) -> Result<(), StoreError> {

@@ -1,10 +1,10 @@
-//! The state machine: applies entries in memory, and writes what has changed to the tables from time to time.
+//! The state machine: applies entries in memory, and passes what has changed to the table writer from time to time.
 //!
 //! ```text
 //!   entries ──▶ state in memory ──▶ replies
 //!                    │ after some hundred kilobytes, and before a snapshot, a digest or shutdown
 //!                    ▼
-//!   batch = { changes, sessions, progress (index, log time, revision), members, position }
+//!   table writer: batch = { changes, sessions, progress (index, log time, revision), members, position }
 //! ```
 //!
 //! A command is durable in the log before it is applied, and stays there until the tables are durable too. After a
@@ -13,8 +13,8 @@
 //! separately, a retry could be mistaken for a duplicate of a write that was never applied.
 
 mod import;
+mod write;
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,42 +23,34 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus_api::{
     AppliedMembership, AppliedState, Ballot, DigestTask, DuplicateFilter, EntryAction, LogId, LogIndex, Membership,
-    Payload, Record, SharedEntry, StateMachine, StoreError, Table, TableBatch, TableRead, Tables, codec,
+    Payload, Record, SharedEntry, StateMachine, StoreError, TableRead, TableWriter, Tables, WriteTask,
 };
 use parking_lot::Mutex;
 
+use self::write::WriterThread;
 use super::executor::Executor;
 use super::fast_path;
 use crate::auth::{AUTH_CHANGED_REPLY, AuthState, EntryContent};
 use crate::error::KvError;
 use crate::reader::KvReader;
 use crate::sessions::{Sessions, session_store};
+use crate::state::history::purge::Purge;
 use crate::state::history::retention::HistoryRetention;
-use crate::state::history::{compacted, flush};
 use crate::state::store::{Store, read_progress};
 use crate::state::{IndexProgress, MvccState, ReportProgress};
 use crate::tables::import::ImportRecord;
-use crate::tables::schema::{
-    AUTH_KEY, CHANGES, DUPLICATES_KEY, HISTORY_KEY, MEMBERS_KEY, META, MVCC_KEY, POSITION_KEY, PREVIOUS_KEY,
-    PROGRESS_KEY, Progress, VALUES,
-};
+use crate::tables::schema::{DUPLICATES_KEY, MEMBERS_KEY, META, POSITION_KEY, PROGRESS_KEY, Progress};
 use crate::tables::{digest, read};
 
 /// `apply` returns early once its changes and replies exceed this size: a short command may write or return megabytes,
 /// and thousands of commands may be waiting.
 const SLICE_BYTES_MAX: usize = 16 << 20;
-/// The default size of the changes that may accumulate before they are written to the tables. Writing them takes about
-/// a millisecond, during which no entry is applied.
+/// The default size of the changes that may accumulate before they are passed to the table writer.
 const UNWRITTEN_BYTES_MAX: usize = 256 << 10;
+/// The size of the writes that may wait for the table writer's thread. Beyond it, no entry is applied.
+const QUEUED_BYTES_MAX: usize = 4 << 20;
 /// The size charged for each entry on top of its changes, so that entries without changes also lead to a write.
 const ENTRY_BYTES: usize = 16;
-/// A key that sorts before all changes. An LSM tree merges only files whose keys overlap, and new changes never
-/// overlap: unless some are replaced, each flush would leave another small file forever. Deleting this key periodically
-/// makes the files overlap. That happens after `MERGE_INTERVAL_BYTES` of changes, or after `MERGE_INTERVAL_FLUSHES`
-/// snapshots, each of which flushes the tables.
-const BEFORE_ALL: [u8; 8] = 0_u64.to_be_bytes();
-const MERGE_INTERVAL_BYTES: u64 = 256 << 20;
-const MERGE_INTERVAL_FLUSHES: u32 = 8;
 /// The default size of the recent changes that stay in memory, where reads find them without the tables.
 const RECENT_BYTES_MAX: usize = 8 << 20;
 
@@ -71,13 +63,10 @@ pub struct KvMachine {
     unwritten_bytes: usize,
     unwritten_bytes_max: usize,
     recent_bytes_max: usize,
-    /// The size of all changes when [`BEFORE_ALL`] was last deleted.
-    merged_at_bytes: u64,
-    /// How often the tables were written for a snapshot since the last merge.
-    flushes: u32,
-    /// The tables that were changed since [`BEFORE_ALL`] was last deleted there.
-    unmerged: BTreeSet<Table>,
-    /// The members in the tables.
+    queued_bytes_max: usize,
+    /// The purge that has further changes to evict.
+    purge: Option<Arc<Purge>>,
+    /// The members in the tables, once the queued writes are made. The same holds for the next four fields.
     written_membership: Option<AppliedMembership>,
     written_duplicates: DuplicateFilter,
     written_mvcc: Option<MvccState>,
@@ -93,6 +82,12 @@ type RevisionCallback = Box<dyn Fn(u64) + Send>;
 impl fmt::Debug for KvMachine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("KvMachine").field("applied", &self.applied).finish_non_exhaustive()
+    }
+}
+
+impl Drop for KvMachine {
+    fn drop(&mut self) {
+        self.store.writes.close();
     }
 }
 
@@ -122,15 +117,13 @@ impl KvMachine {
         let applied = applied_state(&*tables)?;
         let store = Store::open(tables, report)?;
         let sessions = session_store::load(&*store.tables, &store.read())?;
-        let merged_at_bytes = store.read().change_log.end_bytes();
         let written_mvcc = store.read().mvcc.clone();
         Ok(KvMachine {
             import: ImportRecord::read(&*store.tables)?,
             written_mvcc,
             store: Arc::new(store),
-            merged_at_bytes,
-            flushes: 0,
-            unmerged: BTreeSet::new(),
+            queued_bytes_max: 0,
+            purge: None,
             sessions: Arc::new(Mutex::new(sessions)),
             written_membership: applied.membership.clone(),
             written_duplicates: applied.duplicates.clone(),
@@ -172,6 +165,22 @@ impl KvMachine {
         self.unwritten_bytes_max = bytes_max;
     }
 
+    /// Sets how many bytes of writes may wait for the table writer before [`StateMachine::apply`] waits too. The default
+    /// is zero, and [`StateMachine::table_writer`] sets 4 MiB. Without that thread, a call that waits makes the writes
+    /// itself.
+    pub fn limit_queued_writes(&mut self, bytes_max: usize) {
+        self.queued_bytes_max = bytes_max;
+    }
+
+    /// Takes one step of the table writer in place of its thread, for deterministic tests: it prepares the next batch,
+    /// or writes the prepared batch. Does nothing if no work is waiting.
+    ///
+    /// # Errors
+    /// If the tables fail or are damaged.
+    pub fn step_table_writer(&self) -> Result<(), KvError> {
+        self.store.step_table_writer()
+    }
+
     /// Sets a callback that receives each new revision once its changes are readable, and the revision after the tables
     /// are replaced. The callback must not block, since it runs within [`StateMachine::apply`].
     pub fn on_new_revision(&mut self, callback: Box<dyn Fn(u64) + Send>) {
@@ -193,8 +202,7 @@ impl KvMachine {
         }
         self.applied.membership = Some(initial.clone());
         self.store.write().membership = Some(initial);
-        self.write()?;
-        self.store.tables.flush().map_err(KvError::Tables)
+        self.write_durably()
     }
 
     /// Returns a handle that reads the state while the machine applies entries.
@@ -215,109 +223,7 @@ impl KvMachine {
     /// Begins to keep the previous item of each change, at the first mvcc command.
     fn start_mvcc(&mut self) -> Result<(), KvError> {
         self.store.write().use_mvcc();
-        Ok(self.flush()?)
-    }
-
-    /// Deletes [`BEFORE_ALL`] in the tables where a merge is due. `bytes` is the size of all changes so far.
-    fn merge_files(&mut self, bytes: u64, batch: &mut TableBatch) {
-        for table in [CHANGES, VALUES] {
-            if batch.changes.iter().any(|(changed, ..)| *changed == table) {
-                self.unmerged.insert(table);
-            }
-        }
-        if self.flushes >= MERGE_INTERVAL_FLUSHES || bytes - self.merged_at_bytes >= MERGE_INTERVAL_BYTES {
-            (self.merged_at_bytes, self.flushes) = (bytes, 0);
-            // In a table without new files, the deletion alone would create a file.
-            for table in std::mem::take(&mut self.unmerged) {
-                batch.delete(table, Bytes::from_static(&BEFORE_ALL));
-            }
-        }
-    }
-
-    /// Writes everything that has changed since the last call as one batch.
-    fn write(&mut self) -> Result<(), KvError> {
-        self.write_edited(|_| ())
-    }
-
-    /// Works like [`KvMachine::write`], but lets `edit` change the complete batch.
-    fn write_edited(&mut self, edit: impl FnOnce(&mut TableBatch)) -> Result<(), KvError> {
-        let mut batch = TableBatch::default();
-        self.discard_outdated_import(&mut batch);
-        flush::add(&self.store, &mut batch)?;
-        let bytes = self.store.read().change_log.end_bytes();
-        self.merge_files(bytes, &mut batch);
-        session_store::write_modified(&mut self.sessions.lock(), &mut batch)?;
-        let AppliedState { position, log_time, hash, membership, .. } = &self.applied;
-        let state = self.store.read();
-        let (changes, keys, items_hash) = state.counts();
-        let (index, log_time, hash, revision) = (position.index, *log_time, *hash, state.revision);
-        let progress = Progress { index, log_time, hash, revision, changes, keys, items_hash };
-        batch.put(META, PROGRESS_KEY, codec::encode(&progress)?);
-        batch.put(META, POSITION_KEY, codec::encode(position)?);
-        if let Some(mvcc) = &state.mvcc {
-            batch.put(META, PREVIOUS_KEY, codec::encode(&state.change_log.previous_from())?);
-            if state.mvcc != self.written_mvcc {
-                batch.put(META, MVCC_KEY, codec::encode(mvcc)?);
-                self.written_mvcc = Some(mvcc.clone());
-            }
-        }
-        if std::mem::take(&mut self.has_unwritten_auth) {
-            batch.put(META, AUTH_KEY, codec::encode(&state.auth)?);
-        }
-        batch.put(META, HISTORY_KEY, codec::encode(&state.change_log.start())?);
-        if *membership != self.written_membership {
-            match membership {
-                Some(membership) => batch.put(META, MEMBERS_KEY, codec::encode(membership)?),
-                None => batch.delete(META, MEMBERS_KEY),
-            }
-            self.written_membership = membership.clone();
-        }
-        drop(state);
-        self.write_duplicates(&mut batch)?;
-        edit(&mut batch);
-        self.store.tables.write(batch).map_err(KvError::Tables)?;
-        let evicted = self.store.write_long(|state| state.written(progress, self.recent_bytes_max));
-        drop(evicted);
-        self.unwritten_bytes = 0;
-        Ok(())
-    }
-
-    /// Adds the duplicate filter to the batch if it has changed. An empty filter has no record, so that the digest does
-    /// not depend on when the tables were written.
-    fn write_duplicates(&mut self, batch: &mut TableBatch) -> Result<(), KvError> {
-        let duplicates = &self.applied.duplicates;
-        if *duplicates == self.written_duplicates {
-            return Ok(());
-        }
-        if *duplicates == DuplicateFilter::default() {
-            batch.delete(META, DUPLICATES_KEY);
-        } else {
-            batch.put(META, DUPLICATES_KEY, codec::encode(duplicates)?);
-        }
-        self.written_duplicates = duplicates.clone();
-        Ok(())
-    }
-
-    /// See [`KvReader::request_purge`].
-    fn purge(&mut self) -> Result<(), KvError> {
-        self.write()?;
-        while self.store.write_long(|state| state.change_log.purge()) {
-            self.write()?;
-        }
-        flush::rewrite_blocks(&self.store)
-    }
-
-    /// See [`KvReader::request_purge_of_compacted`].
-    fn purge_compacted(&mut self) -> Result<(), KvError> {
-        self.write()?;
-        if let Some((first, end)) = compacted::bounds(&self.store)? {
-            while self.store.write_long(|state| state.change_log.purge_before(first, end)) {
-                self.write()?;
-            }
-            // The tables must record which previous items are gone, even if no step had anything else to write.
-            self.write()?;
-        }
-        flush::rewrite_blocks(&self.store)
+        self.write_durably()
     }
 
     /// Removes the cluster-specific state: the members, the last entry's ballot, and the sessions, which end as if they
@@ -327,15 +233,14 @@ impl KvMachine {
         self.store.write().revision += revisions_skipped;
         let (store, sessions) = (self.store.clone(), self.sessions.clone());
         while Executor::new(&store, &mut sessions.lock()).end_sessions(self.applied.log_time) {
-            self.write()?;
+            self.queue_write()?;
         }
         // The filter describes the processes of the old cluster.
         self.applied.duplicates = DuplicateFilter::default();
         self.applied.position.ballot = Ballot::ZERO;
         self.applied.membership = None;
         self.store.write().set_membership(None);
-        self.write()?;
-        self.store.tables.flush().map_err(KvError::Tables)
+        self.write_durably()
     }
 }
 
@@ -411,9 +316,9 @@ impl StateMachine for KvMachine {
                 self.start_mvcc()?;
             } else if self.has_unwritten_auth {
                 // A node that restarts without a quorum must not return to older users.
-                self.flush()?;
+                self.write_durably()?;
             } else if self.unwritten_bytes > self.unwritten_bytes_max {
-                self.write()?;
+                self.queue_write()?;
             }
         }
         let mut state = store.write();
@@ -456,21 +361,28 @@ impl StateMachine for KvMachine {
     }
 
     fn write_tables(&mut self) -> Result<(), StoreError> {
-        if self.store.wants_purge.swap(false, Ordering::Relaxed) {
-            self.purge()?;
-        }
-        if self.store.wants_purge_of_compacted.swap(false, Ordering::Relaxed) {
-            self.purge_compacted()?;
-        }
-        if self.unwritten_bytes == 0 {
-            return Ok(());
-        }
-        self.flushes += 1;
-        Ok(self.write()?)
+        while !self.begin_step()?()? {}
+        Ok(())
+    }
+
+    fn table_writer(&mut self) -> Option<TableWriter> {
+        self.store.writes.use_thread();
+        self.queued_bytes_max = QUEUED_BYTES_MAX;
+        let thread = WriterThread(self.store.clone());
+        Some(Box::new(move || thread.run()))
+    }
+
+    fn begin_write_tables(&mut self) -> Result<WriteTask, StoreError> {
+        Ok(self.begin_step()?)
+    }
+
+    fn prepare_install(&mut self) -> Result<(), StoreError> {
+        Ok(self.wait_until_idle()?)
     }
 
     fn flush(&mut self) -> Result<(), StoreError> {
-        self.write_tables()?;
+        let writes = self.queue_for_flush()?;
+        self.store.wait_for_writer(|queue| queue.written >= writes)?;
         Ok(self.store.tables.flush().map_err(KvError::Tables)?)
     }
 
@@ -482,16 +394,18 @@ impl StateMachine for KvMachine {
         self.written_membership = self.applied.membership.clone();
         self.written_duplicates = self.applied.duplicates.clone();
         self.written_mvcc = self.store.read().mvcc.clone();
-        self.merged_at_bytes = self.store.read().change_log.end_bytes();
+        self.purge = None;
         self.unwritten_bytes = 0;
         (self.on_new_revision)(self.revision());
         self.applied()
     }
 
     fn digest(&mut self) -> Result<DigestTask, StoreError> {
-        self.write_tables()?;
-        let store = self.store.clone();
+        let (writes, store) = (self.queue_for_flush()?, self.store.clone());
         Ok(Box::new(move |is_cancelled| {
+            if !store.wait_for_writer(|queue| queue.written >= writes)? {
+                return Ok(None);
+            }
             let view = store.tables.view();
             let applied = read_progress(&*view)?.index;
             let digest = digest::of_unless(&*view, is_cancelled).map_err(KvError::Tables)?;

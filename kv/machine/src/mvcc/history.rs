@@ -205,8 +205,8 @@ impl History<'_> {
         if let Some(change) = state.recent_change(number) {
             return Ok(ChangeRef::Recent(change).to_record(number));
         }
-        let last = state.blocks.find(number).filter(|_| self.may_block).ok_or(ReadError::Removed)?;
         drop(state);
+        let last = self.may_block.then(|| self.store.blocks.read().find(number)).flatten().ok_or(ReadError::Removed)?;
         self.store.read_change(last, number, |change| ChangeRef::Stored(change).to_record(number))
     }
 

@@ -93,8 +93,11 @@ fn a_put_does_not_take_the_fast_path_while_a_reader_locks_the_sessions() {
 #[test]
 fn small_recent_changes_stay_within_the_memory_limit() {
     const BYTES_MAX: usize = 10_000;
-    let mut machine = machine_with(1000);
+    let mut machine = machine_with(0);
     machine.limit_recent_changes(BYTES_MAX);
+    // Changes leave the memory together with the other changes of their write.
+    machine.limit_unwritten_changes(BYTES_MAX / 10);
+    (0..1000).for_each(|key| drop(machine.apply(&put(key)).unwrap()));
     machine.write_tables().unwrap();
     let recent = (0..1000).filter(|key| machine.reader().get_recent(key.to_string().as_bytes()).is_ok()).count();
     assert!((1..=BYTES_MAX / size_of::<Change>()).contains(&recent), "{recent}");

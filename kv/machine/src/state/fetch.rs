@@ -29,9 +29,9 @@ struct Wanted {
 impl Store {
     /// Reads an item's value if it is not in memory.
     pub(crate) fn fetch(&self, key: &[u8], located: Located) -> Result<Item, ReadError> {
-        let (last, indexed) = match located {
+        let indexed = match located {
             Located::Here(item) => return Ok(item),
-            Located::InTable(last, indexed) => (last, indexed),
+            Located::InTable(indexed) => indexed,
         };
         if let Some(value) = self.values.get(&indexed) {
             return Ok(indexed.with_value(value));
@@ -39,7 +39,7 @@ impl Store {
         let value = if is_long(indexed.value_bytes()) {
             self.read_long_value(&indexed)?
         } else {
-            self.read_short_value(last, key, &indexed)?
+            self.read_short_value(self.block_of(&indexed), key, &indexed)?
         };
         self.values.insert(&indexed, &value);
         Ok(indexed.with_value(value))
@@ -51,12 +51,12 @@ impl Store {
         for (at, (key, located)) in found.into_iter().enumerate() {
             let item = match located {
                 Located::Here(item) => item,
-                Located::InTable(_, indexed) if is_long(indexed.value_bytes()) => {
+                Located::InTable(indexed) if is_long(indexed.value_bytes()) => {
                     indexed.with_value(self.read_long_value(&indexed)?)
                 }
-                Located::InTable(last, indexed) => {
+                Located::InTable(indexed) => {
                     let without_value = indexed.with_value(Data::default());
-                    wanted.push(Wanted { last, at, indexed });
+                    wanted.push(Wanted { last: self.block_of(&indexed), at, indexed });
                     without_value
                 }
             };
@@ -78,6 +78,12 @@ impl Store {
         Ok(items)
     }
 
+    /// Returns the key of the block that has the item. If its change was dropped meanwhile, the directory lacks it, and
+    /// the read searches the tables.
+    fn block_of(&self, indexed: &IndexedItem) -> u64 {
+        self.blocks.read().find(indexed.number).unwrap_or(indexed.number)
+    }
+
     /// Sets the values of items that share a block, and whose numbers ascend.
     fn fill_from_block(&self, wanted: &[Wanted], items: &mut [ScanItem]) -> Result<(), ReadError> {
         let stored = self.read_record(CHANGES, wanted[0].last)?;
@@ -94,7 +100,7 @@ impl Store {
         Ok(())
     }
 
-    /// Passes a stored change to `read`. `last` is the key of its block according to the state.
+    /// Passes a stored change to `read`. `last` is the key of its block according to the directory.
     ///
     /// Each node ends its blocks at other changes. So after a snapshot has replaced the tables, and until the state is
     /// reloaded, the change may be in another block.

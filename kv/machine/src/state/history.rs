@@ -4,7 +4,7 @@
 
 pub(super) mod blocks;
 pub(crate) mod change_log;
-pub(crate) mod compacted;
 pub(crate) mod deletions;
 pub(crate) mod flush;
+pub(crate) mod purge;
 pub(crate) mod retention;

@@ -189,7 +189,7 @@ mod tests {
         blocks.extend(loader.visit_from(6410, |change| later.push(change.number)).unwrap());
         assert!(later.into_iter().eq(6401..=CHANGES_COUNT));
         assert!(blocks.iter().map(|(members, ..)| members.last).eq((64..=CHANGES_COUNT).step_by(64)));
-        let mut state = State::load(&MemoryTables::new(), &Progress::default(), &|_| ()).unwrap();
+        let mut state = State::load(&MemoryTables::new(), &Progress::default(), &|_| ()).unwrap().0;
         items.move_into(&mut state);
         for number in 6401 - KEYS..6401 {
             assert_eq!(state.get(&(number % KEYS).to_be_bytes()).unwrap().number, number);

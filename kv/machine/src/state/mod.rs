@@ -4,7 +4,6 @@
 //!   items     key → number of its last change, version, revisions      every key, so a miss never reads the tables
 //!   recent    [ … │ … ]                                                the newest changes, with their values
 //!                 └ changes from here on are not in the tables yet
-//!   blocks    number of a change → its block in the tables
 //! ```
 
 mod fetch;
@@ -12,20 +11,22 @@ pub(crate) mod history;
 pub(crate) mod index;
 mod load;
 pub(crate) mod owner;
+mod recent;
 pub(crate) mod scan;
 pub(crate) mod store;
 mod summary;
 mod threads;
 mod value_cache;
+pub(crate) mod write_queue;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use consensus_api::{AppliedMembership, LogTime, NodeId, TableRead};
 use kv_api::{Change, Item, KeyRange};
 use serde::{Deserialize, Serialize};
 
-use self::history::blocks::Blocks;
+use self::history::blocks::{Blocks, BlocksUsage};
 use self::history::change_log::{ChangeLog, Kind, Replaced, Segment};
 use self::history::deletions::{Deletion, Deletions};
 use self::history::retention::HistoryUsage;
@@ -33,6 +34,7 @@ use self::index::Index;
 use self::index::index_key::IndexKey;
 use self::load::{Loader, ScannedChange};
 use self::owner::Owner;
+use self::recent::{Chunk, Recent};
 use crate::auth::AuthState;
 use crate::error::KvError;
 use crate::tables::block::Footprint;
@@ -51,12 +53,6 @@ pub struct IndexProgress {
 
 /// Receives the progress of the index, possibly on another thread.
 pub(crate) type ReportProgress<'a> = &'a (dyn Fn(IndexProgress) + Sync);
-
-/// The memory that a recent change uses beyond [`change_bytes`], which already covers the allocator's overhead. For
-/// small values, this is most of the memory.
-const RECENT_CHANGE_BYTES: usize = size_of::<Change>();
-/// The list of recent changes never shrinks below this.
-const RECENT_CAPACITY_MIN: usize = 1 << 15;
 
 /// An item as the index holds it: without its value, but with the number of the change that has the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -130,22 +126,22 @@ pub(crate) struct State {
     /// The size of the current items, as measured by [`change_bytes`].
     pub(crate) items_bytes: u64,
     /// All changes from [`State::recent_from`] on.
-    recent: VecDeque<Change>,
-    recent_bytes: usize,
+    recent: Recent,
     /// The progress record in the tables.
     written: Progress,
-    pub(crate) blocks: Blocks,
+    /// The sizes of the blocks, as of the last batch.
+    blocks: BlocksUsage,
     pub(crate) change_log: ChangeLog,
 }
 
 impl State {
-    /// Reads the tables, which are at `progress`.
+    /// Reads the tables, which are at `progress`. Also returns the directory of their blocks.
     pub(crate) fn load(
         tables: &(impl TableRead + Sync + ?Sized),
         progress: &Progress,
         report: ReportProgress<'_>,
-    ) -> Result<State, KvError> {
-        let state = State::read_changes(tables, progress, report)?;
+    ) -> Result<(State, Blocks), KvError> {
+        let (state, blocks) = State::read_changes(tables, progress, report)?;
         let found = (state.change_log.next_number(), state.items.len() as u64, state.items_hash);
         let expected = (progress.changes + 1, progress.keys, progress.items_hash);
         if found != expected {
@@ -154,14 +150,14 @@ impl State {
             );
             return Err(KvError::damaged("the set of stored items", reason));
         }
-        Ok(state)
+        Ok((state, blocks))
     }
 
     fn read_changes(
         tables: &(impl TableRead + Sync + ?Sized),
         progress: &Progress,
         report: ReportProgress<'_>,
-    ) -> Result<State, KvError> {
+    ) -> Result<(State, Blocks), KvError> {
         let start = read::meta(tables, HISTORY_KEY)?.unwrap_or(Segment { number: 1, ..Segment::default() });
         let mut state = State {
             revision: progress.revision,
@@ -173,10 +169,9 @@ impl State {
             deletions: Deletions::starting_at(start.number),
             items_hash: 0,
             items_bytes: 0,
-            recent: VecDeque::new(),
-            recent_bytes: 0,
+            recent: Recent::starting_at(progress.changes + 1),
             written: *progress,
-            blocks: Blocks::default(),
+            blocks: BlocksUsage::default(),
             change_log: ChangeLog::starting_at(start),
         };
         if state.mvcc.is_some() {
@@ -193,13 +188,15 @@ impl State {
             }
         })?;
         restored.move_into(&mut state);
+        let mut blocks = Blocks::default();
         for (remaining, remaining_units, dropped_units) in earlier_blocks.into_iter().chain(later_blocks) {
-            state.blocks.add(remaining, remaining_units, dropped_units);
+            blocks.add(remaining, remaining_units, dropped_units);
         }
+        state.blocks = blocks.usage();
         state.change_log.restore_previous_from(read::meta(tables, PREVIOUS_KEY)?);
         // An earlier deletion may have been linked to an older item than the item that it deleted.
         state.deletions.forget_before(state.change_log.previous_from(), usize::MAX);
-        Ok(state)
+        Ok((state, blocks))
     }
 
     /// Returns the mvcc state, and creates it on first use.
@@ -237,9 +234,9 @@ impl State {
         let Change { revision, key, item } = &change;
         let number = self.change_log.next_number();
         let indexed = item.as_ref().map(|item| IndexedItem::new(number, key, item, value_hash, item.value.len()));
-        self.recent_bytes += RECENT_CHANGE_BYTES + self.log(*revision, key, indexed);
+        let bytes = self.log(*revision, key, indexed);
         self.revision = *revision;
-        self.recent.push_back(change);
+        self.recent.push(change, bytes);
     }
 
     /// Adds a change to the log and its item to the index. Returns the size of the change.
@@ -350,19 +347,18 @@ impl State {
     }
 
     pub(crate) fn recent_change(&self, number: u64) -> Option<&Change> {
-        // The cast is exact: an offset in memory.
-        self.recent.get(number.checked_sub(self.recent_from())? as usize)
+        self.recent.get(number)
     }
 
     /// Returns the number and revision of the first recent change at or after `revision`, or else of the next change.
     pub(crate) fn seek_recent(&self, revision: u64) -> (u64, u64) {
-        let at = self.recent.partition_point(|change| change.revision < revision);
-        (self.recent_from() + at as u64, self.recent.get(at).map_or(self.revision + 1, |change| change.revision))
+        let number = self.recent.seek(revision);
+        (number, self.recent.get(number).map_or(self.revision + 1, |change| change.revision))
     }
 
     /// Returns the number of the first recent change.
     pub(crate) fn recent_from(&self) -> u64 {
-        self.change_log.next_number() - self.recent.len() as u64
+        self.recent.first()
     }
 
     /// Returns the progress record that was last written to the tables.
@@ -372,41 +368,25 @@ impl State {
 
     /// Returns the approximate memory use of the key index and of the directory of blocks.
     pub(crate) fn index_bytes(&self) -> usize {
-        self.items.memory_bytes() + self.blocks.memory_bytes()
+        self.items.memory_bytes() + self.blocks.memory_bytes
     }
 
     pub(crate) fn key_count(&self) -> usize {
         self.items.len()
     }
 
-    /// Iterates over the changes that are not in the tables yet.
-    pub(crate) fn unwritten(&self) -> impl Iterator<Item = (u64, &Change)> {
-        // The cast is exact: an offset in memory.
-        let first_number = self.written.changes + 1;
-        let first = (first_number - self.recent_from()) as usize;
-        (first_number..).zip(self.recent.range(first..))
+    /// Returns the changes that were made and the changes that were dropped since the last call.
+    pub(crate) fn take_unwritten(&mut self) -> (Arc<Chunk>, Vec<Replaced>) {
+        let chunk = self.recent.close_chunk();
+        let dropped = self.change_log.take_dropped(chunk.changes.len());
+        (chunk, dropped)
     }
 
-    /// Records that all changes are in the tables. Evicts the oldest changes beyond `recent_bytes_max` from memory, and
-    /// returns them so that the caller can drop them outside the lock.
-    pub(crate) fn written(&mut self, progress: Progress, recent_bytes_max: usize) -> Vec<Change> {
+    /// Records that the tables are at `progress`. Evicts the oldest written changes beyond `recent_bytes_max` from
+    /// memory, and returns them so that the caller can drop them outside the lock.
+    fn written(&mut self, progress: Progress, recent_bytes_max: usize) -> Vec<Arc<Chunk>> {
         self.written = progress;
-        let mut evicted = Vec::new();
-        let mut last_revision = None;
-        while let Some(change) = self.recent.front()
-            // A revision is in memory as a whole or not at all.
-            && (self.recent_bytes > recent_bytes_max || last_revision == Some(change.revision))
-        {
-            last_revision = Some(change.revision);
-            let value_bytes = change.item.as_ref().map_or(0, |item| item.value.len());
-            self.recent_bytes -= RECENT_CHANGE_BYTES + change_bytes(&change.key, value_bytes);
-            evicted.extend(self.recent.pop_front());
-        }
-        // Release the spare capacity that a large range delete leaves behind.
-        if self.recent.capacity() / 4 > self.recent.len().max(RECENT_CAPACITY_MIN) {
-            self.recent.shrink_to(RECENT_CAPACITY_MIN);
-        }
-        evicted
+        self.recent.evict(progress.changes, recent_bytes_max)
     }
 
     /// Returns the number of changes, the number of keys and the hash of the items, for the progress record.

@@ -10,15 +10,14 @@ use super::IndexedItem;
 /// An item, or the location of its value in the tables.
 pub(crate) enum Located {
     Here(Item),
-    /// The key of the record that has the value, and the item.
-    InTable(u64, IndexedItem),
+    InTable(IndexedItem),
 }
 
 impl Located {
     pub(crate) fn value_bytes(&self) -> usize {
         match self {
             Located::Here(item) => item.value.len(),
-            Located::InTable(_, indexed) => indexed.value_bytes(),
+            Located::InTable(indexed) => indexed.value_bytes(),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Combines the in-memory state with the tables. The state machine writes the store, and readers read it.
+//! Combines the in-memory state with the tables. The state machine changes the state, the
+//! [table writer](super::write_queue) changes the tables and the directory of their blocks, and readers read all three.
 //!
 //! A reader looks up an item in memory, releases the lock, and then reads the value from the tables if it is not
 //! recent. So no lock is held during a disk read. If the item is replaced and its record removed meanwhile, the reader
@@ -16,18 +17,22 @@ use consensus_api::Tables;
 use kv_api::{Item, KeyRange, KvLimits};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
+use super::history::blocks::Blocks;
 use super::scan::{Located, Page, PageBuilder, ScanLimits};
 use super::summary::Summary;
 use super::value_cache::ValueCache;
+use super::write_queue::WriteQueue;
 use super::{IndexedItem, ReportProgress, State};
 use crate::error::KvError;
 use crate::tables::read;
-use crate::tables::record::is_long;
 use crate::tables::schema::{PROGRESS_KEY, Progress};
 
 pub(crate) struct Store {
     pub(crate) tables: Arc<dyn Tables>,
     state: RwLock<State>,
+    /// The table writer may lock the directory for milliseconds, so only a thread that may read the tables uses it.
+    pub(crate) blocks: RwLock<Blocks>,
+    pub(crate) writes: WriteQueue,
     pub(crate) values: ValueCache,
     /// The summary from before the long write in progress, if any. No long write can begin while a reader holds this
     /// lock.
@@ -63,10 +68,12 @@ pub(crate) enum ReadError {
 
 impl Store {
     pub(crate) fn open(tables: Arc<dyn Tables>, report: ReportProgress<'_>) -> Result<Store, KvError> {
-        let state = State::load(&*tables, &read_progress(&*tables)?, report)?;
+        let (state, blocks) = State::load(&*tables, &read_progress(&*tables)?, report)?;
         Ok(Store {
             tables,
             state: RwLock::new(state),
+            blocks: RwLock::new(blocks),
+            writes: WriteQueue::default(),
             values: ValueCache::default(),
             before_long_write: RwLock::new(None),
             wants_purge: AtomicBool::new(false),
@@ -77,14 +84,16 @@ impl Store {
         })
     }
 
-    /// Rebuilds the state after the tables have been replaced.
+    /// Rebuilds the state after the tables have been replaced. The table writer must be idle.
     pub(crate) fn reload(&self) -> Result<(), KvError> {
-        let mut state = State::load(&*self.tables, &read_progress(&*self.tables)?, &|_| ())?;
+        let (mut state, blocks) = State::load(&*self.tables, &read_progress(&*self.tables)?, &|_| ())?;
         state.change_log.limit(self.read().change_log.bytes_max());
         state.change_log.set_retention(self.read().change_log.retention());
+        // Replace the directory first: with the new state, a reader takes a change without a block for damage.
+        let old_blocks = std::mem::replace(&mut *self.blocks.write(), blocks);
         let old = std::mem::replace(&mut *self.write(), state);
         // Drop the old state outside the lock, because it may take long.
-        drop(old);
+        drop((old, old_blocks));
         Ok(())
     }
 
@@ -98,7 +107,8 @@ impl Store {
         self.state.write()
     }
 
-    /// Runs a write that does not block [`Store::summary`] or [`Store::try_read`]. There must be only one writer.
+    /// Runs a write that does not block [`Store::summary`] or [`Store::try_read`]. Only the state machine
+    /// may call it.
     pub(crate) fn write_long<R>(&self, write: impl FnOnce(&mut State) -> R) -> R {
         let set = |summary| *self.before_long_write.write() = summary;
         let before = Summary::copy_of(&self.read());
@@ -224,9 +234,7 @@ pub(crate) fn merge(state: &State, range: &KeyRange, changed: &[(&Bytes, Option<
 pub(crate) fn locate(state: &State, indexed: &IndexedItem) -> Located {
     match state.recent_item(indexed) {
         Some(item) => Located::Here(item.clone()),
-        None if is_long(indexed.value_bytes()) => Located::InTable(indexed.number, *indexed),
-        // If the change was dropped meanwhile, the directory lacks it, and the read searches the tables.
-        None => Located::InTable(state.blocks.find(indexed.number).unwrap_or(indexed.number), *indexed),
+        None => Located::InTable(*indexed),
     }
 }
 

@@ -31,7 +31,7 @@ impl Summary<'_> {
             key_count: state.key_count(),
             index_bytes: state.index_bytes(),
             items_bytes: state.items_bytes,
-            blocks_bytes: state.blocks.remaining_bytes(),
+            blocks_bytes: state.blocks.remaining_bytes,
             history: state.history_usage(),
             auth: Cow::Borrowed(&state.auth),
             membership: state.membership.as_ref().map(Cow::Borrowed),

@@ -1,5 +1,7 @@
 //! Blocks of changes: the space that they take, and how often a value is written.
 
+use std::collections::BTreeSet;
+
 use consensus_api::{StateMachine, TableBatch, Tables};
 use kv_machine::{Command, Expect, KeyRange, ScanLimits, schema};
 use proptest::collection::vec;
@@ -8,10 +10,11 @@ use proptest::prelude::*;
 use crate::test_kv::{TestKv, data, entries, put};
 
 const VALUE_BYTES: usize = 200;
+const HISTORY_BYTES: usize = 20_000;
 
 fn with_short_history() -> TestKv {
     let mut kv = TestKv::with_memory((64 << 10, 0));
-    kv.machine.limit_change_log(20_000);
+    kv.machine.limit_change_log(HISTORY_BYTES as u64);
     kv
 }
 
@@ -47,6 +50,38 @@ fn replaced_values_take_at_most_as_much_space_as_the_current_values() {
     }
     purge(&mut kv);
     assert!(kv.blocks_bytes() < current_bytes * 102 / 100 && kv.records(schema::REMAINING).is_empty());
+}
+
+#[test]
+fn dropped_values_stay_within_their_budget_and_few_values_are_written_again() {
+    const KEYS: u64 = 3000;
+    let (mut kv, mut random) = (with_short_history(), 1_u64);
+    put_all(&mut kv, 0..KEYS as usize, "a");
+    let current_bytes = kv.blocks_bytes();
+    let (mut blocks, mut written_bytes) = (BTreeSet::from_iter(kv.records(schema::CHANGES)), 0);
+    for _ in 0..100 {
+        let keys = std::iter::repeat_with(|| {
+            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            ((random >> 33) % KEYS) as usize
+        });
+        put_all(&mut kv, keys.take(150), "b");
+        let before = std::mem::replace(&mut blocks, BTreeSet::from_iter(kv.records(schema::CHANGES)));
+        written_bytes += blocks.difference(&before).map(|(_, block)| block.len()).sum::<usize>();
+        // Besides the current values, the history remains, and the values that wait to be dropped together.
+        let remaining_bytes = current_bytes + 3 * HISTORY_BYTES;
+        assert!(kv.blocks_bytes() <= remaining_bytes * 3 / 2 + HISTORY_BYTES, "{} bytes", kv.blocks_bytes());
+    }
+    // The puts are five times the current values.
+    assert!(written_bytes < 5 * current_bytes * 7 / 4, "{written_bytes} bytes for {current_bytes}");
+}
+
+#[test]
+fn no_block_is_rewritten_while_the_dropped_values_are_within_their_budget() {
+    let mut kv = with_short_history();
+    put_all(&mut kv, 0..3000, "a");
+    let before = kv.records(schema::CHANGES);
+    put_all(&mut kv, (0..1000).filter(|key| key % 8 != 0), "b");
+    assert!(kv.records(schema::CHANGES).starts_with(&before) && kv.records(schema::REMAINING).len() > 15);
 }
 
 #[test]

@@ -24,5 +24,6 @@ mod removed_users;
 mod sessions;
 mod short_forms;
 mod snapshots;
+mod table_writer;
 mod test_kv;
 mod txn;

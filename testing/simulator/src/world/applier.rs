@@ -120,6 +120,7 @@ impl<P: Protocol> World<P> {
         replies: Vec<Bytes>,
     ) -> Result<Option<LogIndex>, Violation> {
         let Some(through) = entries.last().map(|entry| entry.index) else { return Ok(None) };
+        self.step_table_writer(id, through)?;
         self.checks.applied(id, entries)?;
         self.request_log.applied(entries, &replies);
         self.check_members(id, entries, &replies)?;
@@ -136,6 +137,14 @@ impl<P: Protocol> World<P> {
         self.record(Event::Applied(id, through));
         let has_crashed = self.reach(id, CrashPoint::AfterApply)? || self.respond_to_clients(id, entries, replies)?;
         Ok((!has_crashed).then_some(through))
+    }
+
+    /// Takes up to two steps in place of the table writer's thread. A batch needs two steps, so entries are also applied
+    /// and read while a batch is prepared but not written, and while further writes are queued.
+    fn step_table_writer(&mut self, id: NodeId, applied: LogIndex) -> Result<(), Violation> {
+        let Some(process) = self.process(id) else { return Ok(()) };
+        let steps = (applied.0 + id.0) % 3;
+        (0..steps).try_for_each(|_| process.machine.step_table_writer()).map_err(|error| Violation::engine(id, error))
     }
 
     /// Passes the entries to the state machine, and returns its replies. As in the driver, a run of no-ops is a batch of its own.

@@ -106,10 +106,9 @@ pub(crate) struct Process<P: Protocol> {
 }
 
 /// Draws how much of its changes a state machine keeps only in memory, not in its tables: nothing, a little or
-/// everything.
-fn memory_of(seed: u64) -> (usize, usize) {
-    let bytes = |choice| [0, 300, 3_000, 1 << 20][choice as usize % 4];
-    (bytes(seed), bytes(seed / 4))
+/// everything. Returns the limits of the unwritten changes, of the recent changes and of the queued writes.
+fn memory_of(seed: u64) -> [usize; 3] {
+    [seed, seed / 4, seed / 16].map(|choice| [0, 300, 3_000, 1 << 20][choice as usize % 4])
 }
 
 impl<P: Protocol> SimulatedNode<P> {
@@ -227,7 +226,9 @@ impl<P: Protocol> SimulatedNode<P> {
         let tables = Arc::new(CountedTables::new(self.tables.clone()));
         let mut machine = KvMachine::open(tables.clone()).map_err(failed)?;
         machine.limit_change_log(world.history_bytes);
-        let (unwritten_bytes_max, recent_bytes_max) = if world.tables_lag { memory_of(config.seed) } else { (0, 0) };
+        let [unwritten_bytes_max, recent_bytes_max, queued_bytes_max] =
+            if world.tables_lag { memory_of(config.seed) } else { [0; 3] };
+        machine.limit_queued_writes(queued_bytes_max);
         machine.limit_unwritten_changes(unwritten_bytes_max);
         machine.limit_recent_changes(recent_bytes_max);
         if machine.applied().map_err(replica::ReplicaError::Machine)?.position.index == LogIndex::ZERO {

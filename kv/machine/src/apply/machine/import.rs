@@ -23,7 +23,7 @@ use crate::tables::import::ImportRecord;
 use crate::tables::read;
 use crate::tables::record::{change_bytes, item_hash};
 use crate::tables::schema::{
-    CHANGES, HISTORY_KEY, IMPORT_KEY, META, MVCC_KEY, PROGRESS_KEY, Progress, REMAINING, SESSIONS, VALUES,
+    CHANGES, HISTORY_KEY, IMPORT_KEY, META, MVCC_KEY, PROGRESS_KEY, Progress, REMAINING, VALUES,
 };
 
 /// Why a step is not applied: it is rejected without a change, or the machine fails.
@@ -104,10 +104,10 @@ impl KvMachine {
         if let Some(record) = &self.import {
             step.put(META, IMPORT_KEY, codec::encode(record)?);
         }
-        self.write_edited(|batch| {
-            step.changes.append(&mut batch.changes);
-            *batch = step;
-        })
+        let mut write = self.take_write()?;
+        step.changes.append(&mut write.import.changes);
+        write.import = step;
+        self.write_now(write)
     }
 
     fn begin_import(&mut self, id: u64) -> Result<ImportReply, StepError> {
@@ -152,14 +152,16 @@ impl KvMachine {
         // The cluster's current revision is known to be empty, so the keys need a later revision.
         let revision = revision.max(record.mod_revision_max).max(self.revision() + 1);
         record.finished_at = Some(revision);
+        self.wait_until_idle()?;
         let mut last = self.delete_history(record.first_number)?;
         session_store::write_modified(&mut owners, &mut last)?;
         self.put_imported_state(&record, revision, &mut last)?;
-        self.write_edited(|batch| {
-            // The batch may rewrite blocks of the history that is being deleted.
-            batch.changes.retain(|(table, ..)| [META, SESSIONS].contains(table));
-            batch.changes.append(&mut last.changes);
-        })?;
+        let mut write = self.take_write()?;
+        // No block of the history that is being deleted may get a mark.
+        write.dropped.clear();
+        write.records.changes.append(&mut last.changes);
+        self.store.writes.push(write);
+        self.wait_until_idle()?;
         self.reload().map_err(KvError::from)?;
         Ok(record.reply())
     }

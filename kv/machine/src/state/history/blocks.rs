@@ -3,24 +3,30 @@
 //! A change stays in the block in which it was written. When it is no longer needed, it is *dropped*:
 //!
 //! ```text
-//!   most of the block remains      ■ ■ □ ■ ■ ■     the table `remaining` gets the set of the other changes
-//!   at most half of it remains     ■ □ □ ■ □ □     the block is rewritten with these changes, under the same key
+//!   some changes remain            ■ ■ □ ■ □ ■     the table `remaining` gets the set of these changes
 //!   nothing remains                □ □ □ □ □ □     the block is deleted
+//!   the budget is exceeded         ■ □ □ □ □ □     the emptiest block is rewritten without its dropped changes
 //! ```
 //!
-//! So a value is written once if it is replaced soon or never, and all rewrites together write less than was put.
+//! The budget for all dropped changes is the base size of the change log plus half the size of the remaining changes.
+//! Most blocks become empty before the budget is exceeded, and are never rewritten. Beyond the budget, more than a third
+//! of the emptiest block is dropped, so a rewrite writes less than twice as much as it frees. This is the greedy policy
+//! of Rosenblum and Ousterhout, "The design and implementation of a log-structured file system" (1992).
+//!
+//! Blocks are local to a node. No reply, digest or quota depends on which blocks are rewritten.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use super::change_log::Replaced;
 use crate::tables::block::{Footprint, Members};
 
-/// A rewrite must free at least this many units. Smaller gains are not worth a read of the block.
-const FREED_UNITS_MIN: u16 = 8;
-/// The maximum number of blocks that one batch rewrites. The state machine reads them, and holds the results in memory.
-const REWRITES_MAX: usize = 512;
+/// The number of steps in which the fullness of a block is measured.
+const FULLNESS_STEPS: u32 = 24;
 /// The approximate memory use of a block in the directory. The nodes of the map are about half full.
 const BLOCK_MEMORY_BYTES: usize = 2 * size_of::<(u64, Usage)>();
+/// The further memory use of a block that has dropped changes.
+const MARKED_MEMORY_BYTES: usize = 2 * size_of::<(u32, u64)>();
 
 #[derive(Clone, Copy, Debug)]
 struct Usage {
@@ -33,14 +39,20 @@ struct Usage {
 }
 
 impl Usage {
-    fn is_sparse(&self) -> bool {
-        self.dropped_units >= self.remaining_units.max(FREED_UNITS_MIN)
+    /// Returns the share of the block that remains, in [`FULLNESS_STEPS`], or `None` if nothing is dropped.
+    fn fullness(&self) -> Option<u32> {
+        let (remaining, dropped) = (u32::from(self.remaining_units), u32::from(self.dropped_units));
+        (dropped > 0).then(|| FULLNESS_STEPS * remaining / (remaining + dropped))
     }
+}
 
-    fn rewrite(&mut self, last: u64) -> BlockEdit {
-        self.dropped_units = 0;
-        BlockEdit { remaining: Members { last, bits: self.remaining }, is_rewrite: true, is_marked: true }
-    }
+/// The sizes of all blocks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct BlocksUsage {
+    /// An upper estimate of the size of all blocks without their dropped changes.
+    pub(crate) remaining_bytes: u64,
+    /// The approximate memory use of the directory.
+    pub(crate) memory_bytes: usize,
 }
 
 /// What the tables must do with a block.
@@ -56,16 +68,19 @@ pub(crate) struct BlockEdit {
 #[derive(Debug, Default)]
 pub(crate) struct Blocks {
     by_last: BTreeMap<u64, Usage>,
+    /// The fullness and the key of each block that has dropped changes.
+    marked: BTreeSet<(u32, u64)>,
     remaining_units: u64,
-    /// The keys of the sparse blocks that exceeded [`REWRITES_MAX`]. After a restart, such a block waits for its next
-    /// dropped change or for a purge.
-    postponed: BTreeSet<u64>,
+    dropped_units: u64,
 }
 
 impl Blocks {
     pub(crate) fn add(&mut self, remaining: Members, remaining_units: u16, dropped_units: u16) {
-        self.by_last.insert(remaining.last, Usage { remaining: remaining.bits, remaining_units, dropped_units });
+        let usage = Usage { remaining: remaining.bits, remaining_units, dropped_units };
+        self.by_last.insert(remaining.last, usage);
+        self.marked.extend(usage.fullness().map(|fullness| (fullness, remaining.last)));
         self.remaining_units += u64::from(remaining_units);
+        self.dropped_units += u64::from(dropped_units);
     }
 
     /// Returns the key of the block that has this change, unless the change is dropped or not written yet.
@@ -74,61 +89,83 @@ impl Blocks {
         Members { last: *last, bits: usage.remaining }.contains(number).then_some(*last)
     }
 
-    /// Drops stored changes, whose numbers must ascend. Returns one edit for each of their blocks, and for some blocks
-    /// whose rewrite was postponed. Without `may_rewrite`, no edit needs free space for a new record of its block.
-    pub(crate) fn drop_changes(&mut self, mut changes: &[Replaced], may_rewrite: bool) -> Vec<BlockEdit> {
-        let (mut edits, mut rewrites_left) = (Vec::new(), if may_rewrite { REWRITES_MAX } else { 0 });
+    /// Drops stored changes, whose numbers must ascend. Returns one edit for each of their blocks, which marks or
+    /// deletes the block.
+    pub(crate) fn drop_changes(&mut self, mut changes: &[Replaced]) -> Vec<BlockEdit> {
+        let mut edits = Vec::new();
         while let Some(first) = changes.first() {
             let Some((&last, usage)) = self.by_last.range_mut(first.number..).next() else {
                 unreachable!("change {} is dropped, but is in no block", first.number)
             };
-            let (mut remaining, is_marked) = (Members { last, bits: usage.remaining }, usage.dropped_units > 0);
+            let (mut remaining, before) = (Members { last, bits: usage.remaining }, usage.fullness());
             while let Some(Replaced { number, footprint }) = changes.first().filter(|change| change.number <= last) {
                 assert!(remaining.contains(*number), "change {number} is dropped twice");
                 remaining.bits ^= remaining.bit(*number);
                 usage.remaining_units -= footprint.units();
                 usage.dropped_units += footprint.units();
                 self.remaining_units -= u64::from(footprint.units());
+                self.dropped_units += u64::from(footprint.units());
                 changes = &changes[1..];
             }
-            let is_rewrite = remaining.bits == 0 || (rewrites_left > 0 && usage.is_sparse());
             usage.remaining = remaining.bits;
+            let after = usage.fullness().filter(|_| remaining.bits != 0);
             if remaining.bits == 0 {
+                self.dropped_units -= u64::from(usage.dropped_units);
                 self.by_last.remove(&last);
-            } else if is_rewrite {
-                usage.dropped_units = 0;
-                rewrites_left -= 1;
-            } else if may_rewrite && usage.is_sparse() {
-                self.postponed.insert(last);
             }
-            edits.push(BlockEdit { remaining, is_rewrite, is_marked });
-        }
-        // While rewrites are left, no block with an edit is sparse. So no block gets a second edit.
-        for last in std::iter::from_fn(|| self.postponed.pop_first()).take(rewrites_left) {
-            let sparse = self.by_last.get_mut(&last).filter(|usage| usage.is_sparse());
-            edits.extend(sparse.map(|usage| usage.rewrite(last)));
+            if before != after {
+                if let Some(before) = before {
+                    self.marked.remove(&(before, last));
+                }
+                self.marked.extend(after.map(|after| (after, last)));
+            }
+            edits.push(BlockEdit { remaining, is_rewrite: remaining.bits == 0, is_marked: before.is_some() });
         }
         edits
     }
 
-    /// Returns the edits that rewrite the first `count_max` blocks that have dropped changes, from the key `from` on.
-    pub(crate) fn rewrite(&mut self, from: u64, count_max: usize) -> Vec<BlockEdit> {
-        let marked = self.by_last.range_mut(from..).filter(|(_, usage)| usage.dropped_units > 0);
-        marked.take(count_max).map(|(last, usage)| usage.rewrite(*last)).collect()
+    /// Returns the edits that rewrite the emptiest blocks until the dropped changes are within their budget, but at
+    /// most `count_max` edits. `history_bytes` is the base size of the change log.
+    pub(crate) fn rewrite_emptiest(&mut self, history_bytes: u64, count_max: usize) -> Vec<BlockEdit> {
+        let budget_units = history_bytes / Footprint::UNIT_BYTES as u64 + self.remaining_units / 2;
+        let mut edits = Vec::new();
+        while self.dropped_units > budget_units
+            && edits.len() < count_max
+            && let Some(&(_, last)) = self.marked.first()
+        {
+            edits.push(self.rewrite_block(last));
+        }
+        edits
     }
 
-    /// Returns whether a block from the key `from` on has dropped changes.
-    pub(crate) fn has_dropped(&self, from: u64) -> bool {
-        self.by_last.range(from..).any(|(_, usage)| usage.dropped_units > 0)
+    /// Returns the edits that rewrite the first `count_max` blocks with these keys that have dropped changes.
+    pub(crate) fn rewrite(&mut self, keys: Range<u64>, count_max: usize) -> Vec<BlockEdit> {
+        let marked: Vec<u64> = self.marked_within(keys).take(count_max).collect();
+        marked.into_iter().map(|last| self.rewrite_block(last)).collect()
     }
 
-    /// Returns an upper estimate of the size of all blocks without their dropped changes.
-    pub(crate) fn remaining_bytes(&self) -> u64 {
-        self.remaining_units * Footprint::UNIT_BYTES as u64
+    /// Returns whether a block with one of these keys has dropped changes.
+    pub(crate) fn has_dropped(&self, keys: Range<u64>) -> bool {
+        self.marked_within(keys).next().is_some()
     }
 
-    pub(crate) fn memory_bytes(&self) -> usize {
-        self.by_last.len() * BLOCK_MEMORY_BYTES
+    fn marked_within(&self, keys: Range<u64>) -> impl Iterator<Item = u64> {
+        self.by_last.range(keys).filter(|(_, usage)| usage.dropped_units > 0).map(|(last, _)| *last)
+    }
+
+    fn rewrite_block(&mut self, last: u64) -> BlockEdit {
+        let Some(usage) = self.by_last.get_mut(&last) else { unreachable!("no block ends with change {last}") };
+        let was_marked = usage.fullness().is_some_and(|fullness| self.marked.remove(&(fullness, last)));
+        assert!(was_marked, "the block that ends with change {last} is rewritten without a dropped change");
+        self.dropped_units -= u64::from(std::mem::take(&mut usage.dropped_units));
+        BlockEdit { remaining: Members { last, bits: usage.remaining }, is_rewrite: true, is_marked: true }
+    }
+
+    pub(crate) fn usage(&self) -> BlocksUsage {
+        BlocksUsage {
+            remaining_bytes: self.remaining_units * Footprint::UNIT_BYTES as u64,
+            memory_bytes: self.by_last.len() * BLOCK_MEMORY_BYTES + self.marked.len() * MARKED_MEMORY_BYTES,
+        }
     }
 }
 
@@ -150,34 +187,37 @@ mod tests {
     }
 
     #[test]
-    fn a_block_is_rewritten_when_half_of_its_bytes_are_dropped_and_deleted_when_all_are() {
+    fn a_block_is_marked_while_changes_remain_and_deleted_when_none_does() {
         let (mut blocks, changes) = one_block();
-        assert_eq!(blocks.drop_changes(&changes[1..3], true), edit(0b1001, false, false));
+        assert_eq!(blocks.drop_changes(&changes[1..3]), edit(0b1001, false, false));
         assert_eq!([1, 2, 4, 5].map(|number| blocks.find(number)), [Some(4), None, Some(4), None]);
-        assert_eq!(blocks.drop_changes(&changes[..1], true), edit(0b0001, true, true));
-        assert_eq!(blocks.drop_changes(&changes[3..], true), edit(0, true, false));
-        assert_eq!((blocks.memory_bytes(), blocks.remaining_bytes()), (0, 0));
+        assert_eq!(blocks.drop_changes(&changes[..1]), edit(0b0001, false, true));
+        assert_eq!(blocks.drop_changes(&changes[3..]), edit(0, true, true));
+        assert_eq!((blocks.usage(), blocks.dropped_units), (BlocksUsage::default(), 0));
     }
 
     #[test]
-    fn the_rewrites_after_a_large_deletion_are_spread_over_several_batches() {
-        let (mut blocks, mut dropped, footprint) = (Blocks::default(), Vec::new(), Footprint::of(b"k", 4000));
-        for last in (2_u64..).step_by(2).take(2 * REWRITES_MAX + 1) {
-            blocks.add(Members { last, bits: 0b11 }, 2 * footprint.units(), 0);
-            dropped.push(Replaced { number: last, footprint });
+    fn only_beyond_the_budget_are_blocks_rewritten_and_the_emptiest_first() {
+        let (mut blocks, footprint) = (Blocks::default(), Footprint::of(b"k", 1));
+        // Of the 32 changes, 18 are dropped and 14 remain.
+        for (last, count) in [(8, 1), (16, 7), (24, 4), (32, 6)] {
+            blocks.add(Members { last, bits: 0xff }, 8, 0);
+            let dropped: Vec<_> = (last + 1 - count..=last).map(|number| Replaced { number, footprint }).collect();
+            blocks.drop_changes(&dropped);
         }
-        let rewrites = [&dropped[..], &dropped[..0], &dropped[..0], &dropped[..0]]
-            .map(|changes| blocks.drop_changes(changes, true).iter().filter(|edit| edit.is_rewrite).count());
-        assert_eq!(rewrites, [REWRITES_MAX, REWRITES_MAX, 1, 0]);
-        assert!(!blocks.has_dropped(0));
+        let mut rewritten = |history_units: u64, count_max| -> Vec<u64> {
+            let edits = blocks.rewrite_emptiest(history_units * Footprint::UNIT_BYTES as u64, count_max);
+            edits.iter().map(|edit| edit.remaining.last).collect()
+        };
+        assert_eq!([rewritten(11, 9), rewritten(0, 1), rewritten(0, 9)], [vec![], vec![16], vec![32]]);
     }
 
     #[test]
-    fn a_rewrite_that_was_not_allowed_is_made_on_request() {
+    fn a_block_within_the_budget_is_rewritten_on_request() {
         let (mut blocks, changes) = one_block();
-        assert_eq!(blocks.drop_changes(&changes[..1], false), edit(0b0111, false, false));
-        assert!(blocks.has_dropped(0));
-        assert_eq!(blocks.rewrite(0, 10), edit(0b0111, true, true));
-        assert!(!blocks.has_dropped(0));
+        assert_eq!(blocks.drop_changes(&changes[..1]), edit(0b0111, false, false));
+        assert!(blocks.has_dropped(0..5) && !blocks.has_dropped(0..4));
+        assert_eq!(blocks.rewrite(0..5, 10), edit(0b0111, true, true));
+        assert!(!blocks.has_dropped(0..5));
     }
 }

@@ -35,7 +35,7 @@ const SEGMENT_BYTES_MAX: u64 = 64 << 10;
 /// A segment of this size ends with a large revision.
 const LARGE_SEGMENT_BYTES: u64 = 2 * SEGMENT_BYTES_MAX;
 /// The maximum number of evicted changes that a small batch keeps, and of kept changes that it drops. Either may
-/// rewrite a block, and the state machine waits for the batch.
+/// edit a block, and later batches wait for the batch.
 const KEPT_PER_BATCH_MAX: usize = 4096;
 /// The memory charged for a change. A queue doubles its capacity when it grows.
 const CHANGE_MEMORY_BYTES: usize = 2 * size_of::<Logged>();
@@ -310,22 +310,27 @@ impl ChangeLog {
             let newer_from = older.checked_sub(1).map_or(0, |last| self.segments[last].number);
             self.release_previous(newer_from.min(keep_from));
         }
-        self.trim_to(self.bytes_max + self.extension.bytes(), self.bytes_max / 2, keep_from);
+        self.evict_beyond(self.bytes_max + self.extension.bytes(), keep_from);
     }
 
-    /// Takes one step towards a short log, before which only current items remain. Returns whether a batch must be
-    /// written; if so, write the batch and call this again.
-    pub(crate) fn purge(&mut self) -> bool {
-        let start = self.start();
+    /// Returns the log to its base size, until the next call to [`ChangeLog::retain_young`].
+    pub(crate) fn release_extension(&mut self) {
         self.extension.clear();
-        self.release_previous(self.end.number);
-        self.trim_to(self.bytes_max / SEGMENTS, 0, self.end.number);
-        self.finish_purge_step(start, self.end.number)
     }
 
-    /// Works like [`ChangeLog::purge`], but evicts exactly the changes before `first`, and removes only the items that
-    /// the changes before the number `end` have replaced. `first` must be the first change of a revision or the end of
-    /// the log, and must not be after `end`.
+    /// Returns the position from which on the log has a 64th of its base size, or only its last segment.
+    pub(crate) fn start_after_purge(&self) -> Segment {
+        let bytes_before = self.end.bytes_before.saturating_sub(self.bytes_max / SEGMENTS);
+        let at = self.segments.partition_point(|segment| segment.bytes_before < bytes_before);
+        self.segments.get(at).or(self.segments.back()).copied().unwrap_or(self.end)
+    }
+
+    /// Takes one step of a purge, which evicts exactly the changes before `first`, and removes the items that the
+    /// changes before the number `end` have replaced. `first` must be the first change of a revision or the end of the
+    /// log, and must not be after `end`.
+    ///
+    /// Returns true once all of these are evicted or obsolete. Take the dropped changes after each step, and repeat the
+    /// step until it returns true and [`ChangeLog::has_obsolete`] is false.
     pub(crate) fn purge_before(&mut self, first: Segment, end: u64) -> bool {
         let start = self.start();
         self.release_previous(end);
@@ -335,29 +340,28 @@ impl ChangeLog {
         }
         while let [Some(oldest), Some(next)] = [0, 1].map(|at| self.segments.get(at).copied())
             && next.number <= first.number
-            && self.evicted.kept < KEPT_PER_BATCH_MAX
+            && self.evicted.kept + self.evicted.replaced.len() < KEPT_PER_BATCH_MAX
         {
             self.evict_segment(oldest, next);
         }
-        self.finish_purge_step(start, end)
-    }
-
-    /// Finishes a step at whose beginning the log began at `start`. Once a step evicts nothing, the items that the
-    /// changes before the number `end` have replaced become obsolete. Returns whether a batch must be written.
-    fn finish_purge_step(&mut self, start: Segment, end: u64) -> bool {
-        let has_trimmed = self.start() != start;
-        if !has_trimmed {
+        let is_evicted = start.number >= first.number;
+        if is_evicted {
             // Watches read only the log, and recovery finds the replacing change there.
             for (_, logged) in (start.number..end).zip(&mut self.logged) {
                 self.obsolete.extend(logged.before());
                 logged.0 &= !Logged::KEEPS_BEFORE;
             }
         }
-        self.is_removing = !self.obsolete.is_empty();
-        has_trimmed || self.is_removing || self.evicted.kept > 0
+        self.is_removing = self.has_obsolete();
+        is_evicted
     }
 
-    fn trim_to(&mut self, bytes_max: u64, after_large_bytes_min: u64, keep_from: u64) {
+    /// Returns whether changes that are no longer needed wait to be dropped.
+    pub(crate) fn has_obsolete(&self) -> bool {
+        !self.obsolete.is_empty()
+    }
+
+    fn evict_beyond(&mut self, bytes_max: u64, keep_from: u64) {
         // Evict changes faster than they are added, or the log would stay too large.
         let kept_max = (KEPT_PER_BATCH_MAX as u64).max(2 * (self.end.number - keep_from));
         while let [Some(first), Some(second)] = [0, 1].map(|at| self.segments.get(at).copied())
@@ -365,7 +369,7 @@ impl ChangeLog {
             && (self.evicted.kept as u64) < kept_max
             && self.end.bytes_before - first.bytes_before > bytes_max
             && (second.bytes_before - first.bytes_before < LARGE_SEGMENT_BYTES
-                || self.end.bytes_before - second.bytes_before >= after_large_bytes_min)
+                || self.end.bytes_before - second.bytes_before >= self.bytes_max / 2)
         {
             self.evict_segment(first, second);
         }
@@ -396,11 +400,10 @@ impl ChangeLog {
         }
     }
 
-    /// Returns the changes that the next batch drops. The tables have the changes up to the number `written`.
-    pub(crate) fn take_dropped(&mut self, written: u64) -> Vec<Replaced> {
+    /// Returns the changes that the next batch drops. That batch adds `added` changes.
+    pub(crate) fn take_dropped(&mut self, added: usize) -> Vec<Replaced> {
         let Evicted { kept, replaced: mut dropped } = std::mem::take(&mut self.evicted);
-        // The cast is exact: these changes are in memory.
-        dropped.extend(self.take_obsolete((self.end.number - 1 - written) as usize + kept));
+        dropped.extend(self.take_obsolete(added + kept));
         dropped
     }
 

@@ -1,78 +1,197 @@
-//! Flushes changes to the tables: adds the new changes to a batch, and edits the [blocks](super::blocks) whose changes
-//! the [change log](super::change_log) has dropped.
+//! Builds the batches of the table writer: packs the new changes into [blocks](super::blocks), marks the changes that
+//! the [change log](super::change_log) has dropped, and rewrites blocks.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use consensus_api::{TableBatch, Tables};
+use bytes::Bytes;
+use consensus_api::{Table, TableBatch, Tables};
 
 use super::blocks::BlockEdit;
+use super::change_log::Replaced;
 use crate::error::KvError;
+use crate::state::recent::Chunk;
 use crate::state::store::{ReadError, Store};
 use crate::tables::block::{self, Block, BlockWriter};
 use crate::tables::record::number_key;
-use crate::tables::schema::{CHANGES, REMAINING, VALUES};
+use crate::tables::schema::{CHANGES, Progress, REMAINING, VALUES};
 
-/// The maximum number of blocks that one batch of a purge rewrites.
+/// The maximum number of blocks that one batch rewrites for the budget. Queued writes wait meanwhile.
+const REWRITES_MAX: usize = 512;
+/// The maximum number of blocks that one batch rewrites for a purge.
 const PURGED_BLOCKS_MAX: usize = 128;
+/// A key that sorts before all changes. An LSM tree merges only files whose keys overlap, and new changes never
+/// overlap: unless some are replaced, each flush would leave another small file forever. Deleting this key periodically
+/// makes the files overlap. That happens after `MERGE_INTERVAL_BYTES` of writes, or after `MERGE_INTERVAL_FLUSHES`
+/// snapshots, each of which flushes the tables.
+const BEFORE_ALL: [u8; 8] = 0_u64.to_be_bytes();
+const MERGE_INTERVAL_BYTES: usize = 256 << 20;
+const MERGE_INTERVAL_FLUSHES: u32 = 8;
 
-/// Adds the unwritten changes to the batch, and removes the dropped changes.
-pub(crate) fn add(store: &Store, batch: &mut TableBatch) -> Result<(), KvError> {
-    let written = store.read().written_progress().changes;
-    let mut dropped = store.write_long(|state| state.change_log.take_dropped(written));
+/// Everything that has changed between two applied indexes. The tables get it in one batch.
+pub(crate) struct QueuedWrite {
+    /// The records of an import. They precede the blocks, which may take their keys.
+    pub(crate) import: TableBatch,
+    pub(crate) changes: Arc<Chunk>,
+    pub(crate) dropped: Vec<Replaced>,
+    /// The sessions and the metadata.
+    pub(crate) records: TableBatch,
+    pub(crate) progress: Progress,
+    /// The approximate size of the changes, the replies and `dropped`. It is never zero.
+    pub(crate) bytes: usize,
+    /// The base size of the change log.
+    pub(crate) history_bytes: u64,
+    pub(crate) recent_bytes_max: usize,
+    /// Whether a flush of the tables follows.
+    pub(crate) precedes_flush: bool,
+    /// Whether all blocks that have dropped changes are to be rewritten after this write.
+    pub(crate) ends_purge: bool,
+}
+
+/// A batch that the directory of the blocks already reflects.
+pub(crate) struct Prepared {
+    pub(crate) batch: TableBatch,
+    /// The write that the batch contains, if any.
+    pub(crate) write: Option<QueuedWrite>,
+    /// Whether the purge needs a further batch.
+    pub(crate) is_purging: bool,
+    /// Whether the budget needs a further batch.
+    pub(crate) is_over_budget: bool,
+}
+
+/// What the table writer remembers between two batches.
+#[derive(Default)]
+pub(crate) struct Flusher {
+    /// The base size of the change log, as of the last write.
+    history_bytes: u64,
+    purge: Option<PurgedBlocks>,
+    /// The tables that were changed since [`BEFORE_ALL`] was last deleted there.
+    unmerged: BTreeSet<Table>,
+    unmerged_bytes: usize,
+    unmerged_flushes: u32,
+}
+
+/// The blocks that a purge has yet to rewrite.
+struct PurgedBlocks {
+    /// The range of their keys. Later blocks are left out, or a purge might never end under load.
+    from: u64,
+    last: u64,
+    /// What remains of the [limit](crate::KvReader::limit_purge).
+    bytes_left: u64,
+}
+
+impl Flusher {
+    /// Builds the next batch from a write, if there is one, and from the rewrites that are due.
+    pub(crate) fn prepare(&mut self, store: &Store, mut write: Option<QueuedWrite>) -> Result<Prepared, KvError> {
+        let mut batch = TableBatch::default();
+        if let Some(write) = &mut write {
+            batch = std::mem::take(&mut write.import);
+            add_changes(store, write, &mut batch)?;
+            self.merge_files(write, &mut batch);
+            self.history_bytes = write.history_bytes;
+            if write.ends_purge {
+                let bytes_left = store.purge_bytes_max.load(Ordering::Relaxed);
+                self.purge = Some(PurgedBlocks { from: 0, last: write.progress.changes, bytes_left });
+            }
+        }
+        self.continue_purge(store, &mut batch)?;
+        let is_over_budget = self.collect_garbage(store, &mut batch)?;
+        if let Some(write) = &mut write {
+            batch.changes.append(&mut write.records.changes);
+        }
+        Ok(Prepared { batch, write, is_purging: self.purge.is_some(), is_over_budget })
+    }
+
+    /// Rewrites the emptiest blocks while the budget is exceeded. Returns whether further blocks must be rewritten.
+    fn collect_garbage(&self, store: &Store, batch: &mut TableBatch) -> Result<bool, KvError> {
+        // A rewrite takes space before a compaction frees more. On a nearly full disk only a purge rewrites, with a limit.
+        if store.is_space_low.load(Ordering::Relaxed) {
+            return Ok(false);
+        }
+        let edits = store.blocks.write().rewrite_emptiest(self.history_bytes, REWRITES_MAX);
+        add_edits(&*store.tables, &edits, batch)?;
+        Ok(edits.len() == REWRITES_MAX)
+    }
+
+    /// Rewrites the next blocks of the purge in progress, if any.
+    fn continue_purge(&mut self, store: &Store, batch: &mut TableBatch) -> Result<(), KvError> {
+        let Some(purge) = &mut self.purge else { return Ok(()) };
+        if purge.bytes_left > 0 {
+            let edits = store.blocks.write().rewrite(purge.from..purge.last + 1, PURGED_BLOCKS_MAX);
+            purge.from = 1 + edits.last().map_or(purge.last, |edit| edit.remaining.last);
+            purge.bytes_left = purge.bytes_left.saturating_sub(add_edits(&*store.tables, &edits, batch)?);
+        }
+        let is_complete = !store.blocks.read().has_dropped(purge.from..purge.last + 1);
+        if is_complete || purge.bytes_left == 0 {
+            store.was_purge_complete.store(is_complete, Ordering::Relaxed);
+            self.purge = None;
+        }
+        Ok(())
+    }
+
+    /// Deletes [`BEFORE_ALL`] in the tables where a merge is due.
+    fn merge_files(&mut self, write: &QueuedWrite, batch: &mut TableBatch) {
+        for table in [CHANGES, VALUES] {
+            if batch.changes.iter().any(|(changed, ..)| *changed == table) {
+                self.unmerged.insert(table);
+            }
+        }
+        self.unmerged_bytes += write.bytes;
+        self.unmerged_flushes += u32::from(write.precedes_flush);
+        if self.unmerged_flushes >= MERGE_INTERVAL_FLUSHES || self.unmerged_bytes >= MERGE_INTERVAL_BYTES {
+            (self.unmerged_bytes, self.unmerged_flushes) = (0, 0);
+            // In a table without new files, the deletion alone would create a file.
+            for table in std::mem::take(&mut self.unmerged) {
+                batch.delete(table, Bytes::from_static(&BEFORE_ALL));
+            }
+        }
+    }
+}
+
+/// Adds the new changes to the batch, and removes the dropped changes.
+fn add_changes(store: &Store, write: &mut QueuedWrite, batch: &mut TableBatch) -> Result<(), KvError> {
+    let QueuedWrite { changes: chunk, dropped, .. } = write;
     dropped.sort_unstable_by_key(|change| change.number);
-    let (in_tables, in_memory) = dropped.split_at(dropped.partition_point(|change| change.number <= written));
+    let (in_tables, in_memory) = dropped.split_at(dropped.partition_point(|change| change.number < chunk.first));
     let mut writer = BlockWriter::default();
-    for (number, change) in store.read().unwritten() {
+    for (number, change) in (chunk.first..).zip(&chunk.changes) {
         if in_memory.binary_search_by_key(&number, |dropped| dropped.number).is_err() {
             writer.put(batch, number, change);
         }
     }
     let added = writer.finish(batch);
-    // A rewrite takes space before a compaction frees more. On a nearly full disk only a purge rewrites, with a limit.
-    let may_rewrite = !store.is_space_low.load(Ordering::Relaxed);
-    let edits = store.write_long(|state| {
-        added.into_iter().for_each(|(members, units)| state.blocks.add(members, units, 0));
-        state.blocks.drop_changes(in_tables, may_rewrite)
-    });
+    let mut blocks = store.blocks.write();
+    added.into_iter().for_each(|(members, units)| blocks.add(members, units, 0));
+    let edits = blocks.drop_changes(in_tables);
+    drop(blocks);
     for change in in_tables.iter().filter(|change| change.footprint.has_long_value()) {
         batch.delete(VALUES, number_key(change.number));
     }
-    edits.into_iter().try_for_each(|edit| add_edit(&*store.tables, edit, batch))
+    add_edits(&*store.tables, &edits, batch).map(drop)
 }
 
-/// Rewrites the blocks that have dropped changes, within the [limit](crate::KvReader::limit_purge) of a purge. All
-/// changes must be in the tables.
-pub(crate) fn rewrite_blocks(store: &Store) -> Result<(), KvError> {
-    let (mut from, mut bytes, bytes_max) = (0, 0, store.purge_bytes_max.load(Ordering::Relaxed));
-    while bytes < bytes_max {
-        let edits = store.write_long(|state| state.blocks.rewrite(from, PURGED_BLOCKS_MAX));
-        let Some(last) = edits.last() else { break };
-        from = last.remaining.last + 1;
-        let mut batch = TableBatch::default();
-        edits.into_iter().try_for_each(|edit| add_edit(&*store.tables, edit, &mut batch))?;
-        bytes += batch.changes.iter().filter_map(|(.., record)| Some(record.as_ref()?.len() as u64)).sum::<u64>();
-        store.tables.write(batch).map_err(KvError::Tables)?;
+/// Adds the edits to the batch. Returns the size of the rewritten blocks.
+fn add_edits(tables: &dyn Tables, edits: &[BlockEdit], batch: &mut TableBatch) -> Result<u64, KvError> {
+    let mut bytes = 0;
+    for &BlockEdit { remaining, is_rewrite, is_marked } in edits {
+        let key = Bytes::from(number_key(remaining.last));
+        if !is_rewrite {
+            batch.put(REMAINING, key, remaining.bits.to_le_bytes().to_vec());
+            continue;
+        }
+        if is_marked {
+            batch.delete(REMAINING, key.clone());
+        }
+        if remaining.bits == 0 {
+            batch.delete(CHANGES, key);
+            continue;
+        }
+        let stored = tables.get(CHANGES, &key).map_err(KvError::Tables)?;
+        let stored = stored.ok_or_else(|| block::damaged(remaining.last, ReadError::Removed))?;
+        let rewritten = Block::parse(remaining.last, &stored)?.retain(remaining)?;
+        bytes += rewritten.len() as u64;
+        batch.put(CHANGES, key, rewritten);
     }
-    store.was_purge_complete.store(!store.read().blocks.has_dropped(from), Ordering::Relaxed);
-    Ok(())
-}
-
-fn add_edit(tables: &dyn Tables, edit: BlockEdit, batch: &mut TableBatch) -> Result<(), KvError> {
-    let BlockEdit { remaining, is_rewrite, is_marked } = edit;
-    let key = number_key(remaining.last);
-    if !is_rewrite {
-        batch.put(REMAINING, key, remaining.bits.to_le_bytes().to_vec());
-        return Ok(());
-    }
-    if is_marked {
-        batch.delete(REMAINING, key.clone());
-    }
-    if remaining.bits == 0 {
-        batch.delete(CHANGES, key);
-        return Ok(());
-    }
-    let stored = tables.get(CHANGES, &key).map_err(KvError::Tables)?;
-    let stored = stored.ok_or_else(|| block::damaged(remaining.last, ReadError::Removed))?;
-    batch.put(CHANGES, key, Block::parse(remaining.last, &stored)?.retain(remaining)?);
-    Ok(())
+    Ok(bytes)
 }

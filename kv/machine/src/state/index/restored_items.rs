@@ -75,7 +75,7 @@ mod tests {
     use crate::tables::schema::Progress;
 
     fn empty_state() -> State {
-        State::load(&MemoryTables::new(), &Progress::default(), &|_| ()).unwrap()
+        State::load(&MemoryTables::new(), &Progress::default(), &|_| ()).unwrap().0
     }
 
     fn items(state: &State) -> Vec<(Vec<u8>, IndexedItem)> {
@@ -85,7 +85,8 @@ mod tests {
 
     /// Returns the numbers of the obsolete changes, in the order of their removal.
     fn obsolete(state: &mut State) -> Vec<u64> {
-        state.change_log.purge();
+        let start = state.change_log.start();
+        state.change_log.purge_before(start, start.number);
         state.change_log.take_obsolete(0).into_iter().map(|replaced| replaced.number).collect()
     }
 

@@ -29,6 +29,7 @@ impl<P: Protocol> World<P> {
         let outcome = if manifest.position.index <= applied {
             Ok(applied)
         } else {
+            process.machine.prepare_install().map_err(|error| Violation::engine(id, error))?;
             node.snapshots.install(manifest.id).map(|()| manifest.position.index).map_err(|error| error.to_string())
         };
         match &outcome {
