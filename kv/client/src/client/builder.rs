@@ -140,11 +140,11 @@ impl ClientBuilder {
         let dialer = Arc::new(Dialer::new(ClientTls::load(files)?, self.credentials.clone(), self.request_timeout));
         let seed = random();
         let tracker = RequestTracker::new(self.session_ttl, seed);
-        let (driver, events, mut status) =
+        let (driver, mut status) =
             Driver::new(dialer.clone(), self.endpoints.clone(), self.follows_leader, tracker, seed);
         let (submissions, submitted) = mpsc::unbounded_channel();
         let watches = driver.watches();
-        tokio::spawn(driver.run(submitted, events));
+        tokio::spawn(driver.run(submitted));
         let client = Client {
             inner: Arc::new(Inner {
                 dialer,

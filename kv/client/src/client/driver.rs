@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   callers ── requests ──▶ ┌────────┐ ── frames ──▶ active link ═══▶ the leader, or another node that forwards
-//!           ◀─ responses ── │ driver │ ◀── events ── draining links    (still have outstanding requests)
+//!           ◀─ responses ── │ driver │ ◀─ messages ─ draining links    (still have outstanding requests)
 //!                           └────────┘ ── dials ──▶ other nodes
 //! ```
 //!
@@ -14,8 +14,10 @@
 
 mod dialing;
 
+use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use consensus_api::{ClusterId, SeededRandom};
@@ -25,18 +27,16 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot, watch};
 use super::clock;
 use super::dial::Dialer;
 use super::error::ClientError;
-use super::link::{Link, LinkEvent};
+use super::link::Link;
 use super::liveness::{Expected, StallTolerance};
 use super::request_tracker::{LinkId, Outcome, RequestKind, RequestTracker, Waiter};
-use crate::wire::{Leader, Response, ServerMessage, append_frame};
+use crate::wire::{Leader, Response, ServerMessage};
 use dialing::Attempt;
 
 /// How long a running node may leave all requests outstanding, beyond four times its usual wait.
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The maximum number of requests taken from the callers in one batch.
 const SUBMISSIONS_MAX: usize = 1024;
-/// Capacity of the channel of link events.
-const EVENTS_MAX: usize = 64;
 
 /// A caller that waits for a response.
 pub(super) struct Caller {
@@ -51,7 +51,7 @@ impl Waiter for Caller {
     }
 }
 
-/// A request from a caller to the driver.
+/// A request from a caller to the driver. It travels in a box, because the channel allocates 32 slots for each client.
 pub(super) struct Submission {
     pub(super) kind: RequestKind,
     pub(super) deadline: Instant,
@@ -109,7 +109,8 @@ pub(super) struct Driver {
     /// The total time that the machine was suspended, as last read.
     suspended: Duration,
     random: SeededRandom,
-    events: mpsc::Sender<LinkEvent>,
+    /// The session that the status names.
+    published_session: Option<SessionId>,
     status: watch::Sender<DriverStatus>,
 }
 
@@ -120,8 +121,7 @@ impl Driver {
         follows_leader: bool,
         tracker: RequestTracker<Caller>,
         seed: u64,
-    ) -> (Driver, mpsc::Receiver<LinkEvent>, watch::Receiver<DriverStatus>) {
-        let (events, receiver) = mpsc::channel(EVENTS_MAX);
+    ) -> (Driver, watch::Receiver<DriverStatus>) {
         let (status, seen) = watch::channel(DriverStatus::default());
         let now = Instant::now();
         let first = (seed % endpoints.len().max(1) as u64) as usize;
@@ -147,10 +147,10 @@ impl Driver {
             unhealthy_count: 0,
             suspended: clock::suspended(),
             random: SeededRandom::new(seed),
-            events,
+            published_session: None,
             status,
         };
-        (driver, receiver, seen)
+        (driver, seen)
     }
 
     /// Returns the handle that a watch upgrades and holds, so that the driver probes an otherwise idle connection.
@@ -159,12 +159,8 @@ impl Driver {
     }
 
     /// Runs until every `Client` is dropped or one of them is closed.
-    pub(super) async fn run(
-        mut self,
-        mut submissions: mpsc::UnboundedReceiver<Submission>,
-        mut events: mpsc::Receiver<LinkEvent>,
-    ) {
-        let mut taken = Vec::with_capacity(SUBMISSIONS_MAX);
+    pub(super) async fn run(mut self, mut submissions: mpsc::UnboundedReceiver<Box<Submission>>) {
+        let mut taken = Vec::new();
         let mut timer = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         loop {
             let now = Instant::now();
@@ -179,14 +175,22 @@ impl Driver {
             if timer.is_elapsed() || wake < timer.deadline() {
                 timer.as_mut().reset(wake);
             }
-            let blocked = self.active.as_ref().filter(|_| is_blocked).map(Link::writer);
+            let links = poll_fn(|context| poll_links(&mut self.active, &mut self.draining, is_blocked, context));
             tokio::select! {
+                // The links come first, so that a frame is written at once.
+                biased;
+                message = links => {
+                    if let Some((link, message)) = message {
+                        self.on_message(link, message);
+                    }
+                }
                 count = submissions.recv_many(&mut taken, SUBMISSIONS_MAX) => {
                     if count == 0 {
                         break;
                     }
                     let mut is_over = false;
-                    for Submission { kind, deadline, caller } in taken.drain(..) {
+                    for submission in taken.drain(..) {
+                        let Submission { kind, deadline, caller } = *submission;
                         match kind {
                             RequestKind::Stop => is_over = true,
                             kind => self.tracker.submit(kind, Some(caller), Some(deadline)),
@@ -196,15 +200,8 @@ impl Driver {
                         break;
                     }
                 }
-                Some((link, message)) = events.recv() => {
-                    self.on_link_event(link, message);
-                    while let Ok((link, message)) = events.try_recv() {
-                        self.on_link_event(link, message);
-                    }
-                }
                 outcome = dialing::finished(&mut self.attempt) => self.on_dialed(outcome),
                 () = self.watches.notified() => {}
-                () = writer_ready(blocked) => {}
                 () = &mut timer => {}
             }
         }
@@ -253,25 +250,22 @@ impl Driver {
         link.liveness.waited(now) >= limit
     }
 
-    /// Sends as much as the active link accepts. Returns whether more requests are waiting for the link's writer.
+    /// Sends as much as the active link accepts. Returns whether more requests are waiting for the link to write its frame.
     fn send(&mut self, now: Instant) -> bool {
         let Some(link) = &mut self.active else { return false };
         while self.tracker.is_ready() {
             if self.tracker.in_flight(link.id) == 0 {
                 link.liveness.start_waiting(now);
             }
-            let Some(permit) = link.try_reserve() else { return true };
+            if !link.is_writable() {
+                return true;
+            }
             let requests = self.tracker.next_frame(link.id, link.window(), now);
             if requests.requests.is_empty() {
                 // The window is full, or all ready requests wait for the session.
                 break;
             }
-            let mut frame = Vec::new();
-            if let Err(error) = append_frame(&requests, &mut frame) {
-                // Sizes are checked on submission. A request that still fails must not be retried forever.
-                tracing::error!(%error, "requests cannot be encoded");
-            }
-            permit.send(frame);
+            link.send(&requests);
         }
         false
     }
@@ -283,10 +277,12 @@ impl Driver {
             let _ = caller.response.send(outcome);
         }
         let session = self.tracker.open_session();
-        self.status.send_if_modified(|status| std::mem::replace(&mut status.session, session) != session);
+        if std::mem::replace(&mut self.published_session, session) != session {
+            self.status.send_modify(|status| status.session = session);
+        }
     }
 
-    fn on_link_event(&mut self, link: LinkId, message: ServerMessage) {
+    fn on_message(&mut self, link: LinkId, message: ServerMessage) {
         let now = Instant::now();
         let is_active = self.active.as_ref().is_some_and(|active| active.id == link);
         if let Some(sender) = self.active.iter_mut().chain(&mut self.draining).find(|known| known.id == link) {
@@ -334,14 +330,17 @@ fn expected(tracker: &RequestTracker<Caller>, watches: &Arc<Notify>, link: &Link
     }
 }
 
-/// Waits until the writer accepts a frame; waits forever if there is no writer.
-async fn writer_ready(writer: Option<mpsc::Sender<Vec<u8>>>) {
-    match writer {
-        // If the link is lost, `ServerMessage::Closed` wakes the driver instead.
-        Some(writer) => match writer.reserve().await {
-            Ok(_) => {}
-            Err(_) => std::future::pending().await,
-        },
-        None => std::future::pending().await,
+/// Polls the links for the next message. Returns `None` if the active link `is_blocked` no longer.
+fn poll_links(
+    active: &mut Option<Link>,
+    draining: &mut [Link],
+    is_blocked: bool,
+    context: &mut Context<'_>,
+) -> Poll<Option<(LinkId, ServerMessage)>> {
+    for link in active.iter_mut().chain(draining) {
+        if let Poll::Ready(message) = link.poll_message(context) {
+            return Poll::Ready(Some((link.id, message)));
+        }
     }
+    if is_blocked && active.as_ref().is_some_and(Link::is_writable) { Poll::Ready(None) } else { Poll::Pending }
 }

@@ -1,25 +1,20 @@
-//! A connection to one node, with a writer task and a reader task.
+//! A connection to one node. The driver's task polls it, because tasks of its own would double the cost of a request.
 //!
-//! The writer holds at most one frame in advance. Requests that arrive during a write accumulate in the driver and
-//! share the next frame.
+//! A link holds at most one frame to write. Requests that arrive during a write accumulate in the driver and share the
+//! next frame.
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
-use tokio::sync::mpsc;
-use tokio::task::AbortHandle;
+use tokio::io::{AsyncReadExt, AsyncWrite};
 
 use super::dial::{Connected, Dialed, Stream, describe};
 use super::liveness::{Liveness, StallTolerance};
 use super::request_tracker::LinkId;
 use crate::wire::{FrameReader, Leader, Requests, ServerMessage, Welcome, append_frame};
-
-/// A message from the node of a link. A lost connection appears as [`ServerMessage::Closed`].
-pub(super) type LinkEvent = (LinkId, ServerMessage);
 
 /// A connected node. Dropping the link closes the connection.
 #[derive(Debug)]
@@ -27,69 +22,93 @@ pub(super) struct Link {
     pub(super) id: LinkId,
     /// The address that was dialed.
     pub(super) address: String,
-    pub(super) welcome: Welcome,
     /// The address that `address` has resolved to.
     pub(super) target: SocketAddr,
+    pub(super) welcome: Welcome,
     pub(super) liveness: Liveness,
     /// Whether the last responses said that the node cannot serve requests.
     pub(super) is_refusing: bool,
     /// Whether the node was the leader, and has known no leader since.
     pub(super) has_stepped_down: bool,
+    stream: Stream,
+    incoming: FrameReader,
     /// The number of reads that have returned bytes, even if they complete no frame.
-    reads: Arc<AtomicU64>,
-    writer: mpsc::Sender<Vec<u8>>,
-    tasks: [AbortHandle; 2],
+    reads: u64,
+    /// The frame that is being written. It is emptied once it is flushed.
+    outgoing: Vec<u8>,
+    written_bytes: usize,
 }
 
 impl Link {
-    pub(super) fn start(
-        id: LinkId,
-        address: String,
-        dialed: Dialed,
-        events: mpsc::Sender<LinkEvent>,
-        now: Instant,
-    ) -> Link {
+    pub(super) fn new(id: LinkId, address: String, dialed: Dialed, now: Instant) -> Link {
         let (Connected { stream, target, round_trip }, welcome) = dialed;
-        let ((receive, send), (writer, frames)) = (tokio::io::split(stream), mpsc::channel(1));
-        let reads = Arc::new(AtomicU64::new(0));
-        let tasks = [
-            tokio::spawn(write(send, frames)).abort_handle(),
-            tokio::spawn(read(id, receive, reads.clone(), events)).abort_handle(),
-        ];
-        let liveness = Liveness::new(round_trip, now);
         Link {
             id,
             address,
-            welcome,
             target,
-            liveness,
+            welcome,
+            liveness: Liveness::new(round_trip, now),
             is_refusing: false,
             has_stepped_down: false,
-            reads,
-            writer,
-            tasks,
+            stream,
+            incoming: FrameReader::new(),
+            reads: 0,
+            outgoing: Vec::new(),
+            written_bytes: 0,
         }
     }
 
     /// Sends a probe, or checks whether any bytes have arrived since the last probe.
     pub(super) fn check_liveness(&mut self, tolerance: &mut StallTolerance, now: Instant) {
-        let mut probe = Vec::new();
-        if self.liveness.check(self.reads.load(Ordering::Relaxed), tolerance, now)
-            && append_frame(&Requests { timeout_ms: 0, requests: Vec::new() }, &mut probe).is_ok()
-        {
-            // If the writer is blocked, a running node is acknowledging the earlier frames or has said that it is busy.
-            let _ = self.writer.try_send(probe);
+        // The probe follows a frame that is being written. The node acknowledges that frame, or says that it is busy.
+        if self.liveness.check(self.reads, tolerance, now) {
+            self.send(&Requests { timeout_ms: 0, requests: Vec::new() });
         }
     }
 
-    /// Reserves the writer's next frame if it is free.
-    pub(super) fn try_reserve(&self) -> Option<mpsc::Permit<'_, Vec<u8>>> {
-        self.writer.try_reserve().ok()
+    /// Returns whether the last frame is written.
+    pub(super) fn is_writable(&self) -> bool {
+        self.outgoing.is_empty()
     }
 
-    /// Returns a handle with which to wait until the writer accepts a frame.
-    pub(super) fn writer(&self) -> mpsc::Sender<Vec<u8>> {
-        self.writer.clone()
+    /// Queues a frame, which [`Link::poll_message`] writes.
+    pub(super) fn send(&mut self, requests: &Requests) {
+        if let Err(error) = append_frame(requests, &mut self.outgoing) {
+            // Sizes are checked on submission. A request that still fails must not be retried forever.
+            tracing::error!(%error, "requests cannot be encoded");
+        }
+    }
+
+    /// Writes the queued frame, and returns the node's next message. A lost connection appears as
+    /// [`ServerMessage::Closed`].
+    pub(super) fn poll_message(&mut self, context: &mut Context<'_>) -> Poll<ServerMessage> {
+        // After a failed write, the read finds the cause, which may follow further responses.
+        if !self.is_writable() && self.poll_write(context).is_ready() {
+            (self.outgoing, self.written_bytes) = (Vec::new(), 0);
+        }
+        self.poll_read(context).map(|read| read.unwrap_or_else(|error| ServerMessage::Closed(describe(&error))))
+    }
+
+    fn poll_write(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while let unwritten @ [_, ..] = &self.outgoing[self.written_bytes..] {
+            match ready!(Pin::new(&mut self.stream).poll_write(context, unwritten))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                bytes => self.written_bytes += bytes,
+            }
+        }
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<io::Result<ServerMessage>> {
+        loop {
+            if let Some(message) = self.incoming.next_message().map_err(io::Error::other)? {
+                return Poll::Ready(Ok(message));
+            }
+            if ready!(pin!(self.stream.read_buf(self.incoming.space())).poll(context))? == 0 {
+                return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
+            }
+            self.reads += 1;
+        }
     }
 
     /// Returns the maximum number of outstanding requests that the node accepts.
@@ -100,51 +119,5 @@ impl Link {
     /// Returns whether this link's node is `leader`.
     pub(super) fn leads(&self, leader: &Leader) -> bool {
         leader.node == Some(self.welcome.node)
-    }
-}
-
-impl Drop for Link {
-    fn drop(&mut self) {
-        for task in &self.tasks {
-            task.abort();
-        }
-    }
-}
-
-async fn write(mut stream: WriteHalf<Stream>, mut frames: mpsc::Receiver<Vec<u8>>) {
-    while let Some(frame) = frames.recv().await {
-        // On an error just stop: the reader task finds the cause and reports it.
-        if stream.write_all(&frame).await.is_err() || stream.flush().await.is_err() {
-            return;
-        }
-    }
-}
-
-/// Passes the node's messages to the driver, until the connection ends or the driver has stopped.
-async fn read(link: LinkId, mut stream: ReadHalf<Stream>, reads: Arc<AtomicU64>, events: mpsc::Sender<LinkEvent>) {
-    let mut frames = FrameReader::new();
-    loop {
-        let message = next_message(&mut stream, &mut frames, &reads).await;
-        let message = message.unwrap_or_else(|error| ServerMessage::Closed(describe(&error)));
-        let is_last = matches!(message, ServerMessage::Closed(_));
-        if events.send((link, message)).await.is_err() || is_last {
-            return;
-        }
-    }
-}
-
-async fn next_message(
-    stream: &mut ReadHalf<Stream>,
-    frames: &mut FrameReader,
-    reads: &AtomicU64,
-) -> io::Result<ServerMessage> {
-    loop {
-        if let Some(message) = frames.next_message().map_err(io::Error::other)? {
-            return Ok(message);
-        }
-        if stream.read_buf(frames.space()).await? == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        reads.fetch_add(1, Ordering::Relaxed);
     }
 }

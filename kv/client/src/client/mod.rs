@@ -46,7 +46,7 @@ const CLOSED: &str = "the client was closed";
 
 struct Inner {
     dialer: Arc<dial::Dialer>,
-    submissions: mpsc::UnboundedSender<Submission>,
+    submissions: mpsc::UnboundedSender<Box<Submission>>,
     status: seen::Receiver<DriverStatus>,
     watches: Weak<Notify>,
     window: Arc<Semaphore>,
@@ -237,11 +237,11 @@ impl Client {
         self.inner.window.close();
         // Other clones still hold senders, so the driver needs an explicit stop.
         let (response, _) = oneshot::channel();
-        let _ = self.inner.submissions.send(Submission {
+        let _ = self.inner.submissions.send(Box::new(Submission {
             kind: RequestKind::Stop,
             deadline: Instant::now(),
             caller: Caller { response, _permit: None },
-        });
+        }));
         let mut status = self.inner.status.clone();
         while status.changed().await.is_ok() {}
         closed
@@ -294,7 +294,7 @@ impl Client {
         };
         let (response, responded) = oneshot::channel();
         let caller = Caller { response, _permit: Some(permit) };
-        if self.inner.submissions.send(Submission { kind, deadline, caller }).is_err() {
+        if self.inner.submissions.send(Box::new(Submission { kind, deadline, caller })).is_err() {
             return Err(unsent(CLOSED));
         }
         responded.await.unwrap_or_else(|_| {

@@ -203,7 +203,7 @@ impl Driver {
     }
 
     fn on_connected(&mut self, address: String, reason: &Reason, dialed: Dialed, now: Instant) {
-        let link = Link::start(self.next_link, address, dialed, self.events.clone(), now);
+        let link = Link::new(self.next_link, address, dialed, now);
         self.next_link += 1;
         tracing::debug!(node = link.welcome.node.0, address = link.address, ?reason, "connected");
         let is_to_leader = matches!(reason, Reason::Leader(_));
