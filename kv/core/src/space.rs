@@ -111,6 +111,11 @@ impl Space {
         self.free_bytes() < HISTORY_MARGINS_MIN * self.disk.margin_bytes
     }
 
+    /// Returns how many bytes can be written before the space is low.
+    fn spare_bytes(&self) -> u64 {
+        self.free_bytes().saturating_sub(HISTORY_MARGINS_MIN * self.disk.margin_bytes)
+    }
+
     /// Returns the disk usage in percent. The required space does not count as free, so that the warning comes before
     /// the first rejection on any disk.
     fn disk_percent(&self) -> u64 {
@@ -275,6 +280,7 @@ mod tests {
         for (available_mb, is_low) in [(300, false), (290, true)] {
             space.record(disk(100_000, available_mb));
             assert_eq!((space.is_low(), space.is_disk_full), (is_low, false));
+            assert!(if is_low { space.spare_bytes() == 0 } else { space.spare_bytes() < 10 << 20 });
         }
     }
 

@@ -80,8 +80,8 @@ pub(super) async fn run(monitor: &SpaceMonitor, disk: &Arc<dyn Disk>) {
         } else if space.free_bytes() < margin_bytes && logged_bytes - trimmed_at_bytes > margin_bytes / 8 {
             trim_log(&*monitor.backend.log, disk, &mut lagging).await
         } else {
-            // Snapshots keep the old files for a while, so a step must leave free space for the writes meanwhile.
-            let collected = on_disk(disk, move |disk| disk.collect_garbage(space.free_bytes() / 2)).await;
+            // Snapshots keep the old files for a while, so the steps add up. Together they must not make the space low.
+            let collected = on_disk(disk, move |disk| disk.collect_garbage(space.spare_bytes() / 2)).await;
             let Err(error) = collected else { continue };
             Err(error)
         };
