@@ -159,6 +159,7 @@ impl KvMachine {
         let mut write = self.take_write()?;
         // No block of the history that is being deleted may get a mark.
         write.dropped.clear();
+        write.deletes_blocks = true;
         write.records.changes.append(&mut last.changes);
         self.store.writes.push(write);
         self.wait_until_idle()?;

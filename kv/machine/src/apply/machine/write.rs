@@ -111,6 +111,7 @@ impl KvMachine {
             recent_bytes_max: self.recent_bytes_max,
             precedes_flush: false,
             ends_purge: false,
+            deletes_blocks: false,
         })
     }
 

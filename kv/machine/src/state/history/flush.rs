@@ -47,6 +47,8 @@ pub(crate) struct QueuedWrite {
     pub(crate) precedes_flush: bool,
     /// Whether all blocks that have dropped changes are to be rewritten after this write.
     pub(crate) ends_purge: bool,
+    /// Whether `records` deletes all blocks. The directory still lists them until it is reloaded, so none may be rewritten.
+    pub(crate) deletes_blocks: bool,
 }
 
 /// A batch that the directory of the blocks already reflects.
@@ -96,7 +98,8 @@ impl Flusher {
             }
         }
         self.continue_purge(store, &mut batch)?;
-        let is_over_budget = self.collect_garbage(store, &mut batch)?;
+        let deletes_blocks = write.as_ref().is_some_and(|write| write.deletes_blocks);
+        let is_over_budget = !deletes_blocks && self.collect_garbage(store, &mut batch)?;
         if let Some(write) = &mut write {
             batch.changes.append(&mut write.records.changes);
         }
