@@ -107,9 +107,10 @@ pub enum ServerMessage {
     Responses(Vec<ClientResponse>),
     /// The leader has changed.
     Leader(Leader),
-    /// The node is running and reads this connection. It says so after a probe, while a frame is arriving, and when it
-    /// is no longer busy.
+    /// The node is running and reads this connection. It says so after a probe, and when it is no longer busy.
     Alive,
+    /// A further part of an incomplete frame has arrived.
+    Receiving,
     /// Until its next [`ServerMessage::Alive`], the node may leave probes unread: the connection has reached a limit, or
     /// is delivering a large frame.
     Busy,

@@ -247,7 +247,7 @@ impl Driver {
     /// to four times, because the whole cluster may be that slow.
     fn is_overdue(&self, link: &Link, now: Instant) -> bool {
         let limit = RESPONSE_WAIT_MAX * (1 << self.unhealthy_count.min(2)) + 4 * link.liveness.usual_wait();
-        link.liveness.waited(now) >= limit
+        link.liveness.stagnated(now) >= limit
     }
 
     /// Sends as much as the active link accepts. Returns whether more requests are waiting for the link to write its frame.
@@ -308,7 +308,7 @@ impl Driver {
                 self.set_leader(leader);
                 self.leader_due = now;
             }
-            ServerMessage::Leader(_) | ServerMessage::Alive | ServerMessage::Busy => {}
+            ServerMessage::Leader(_) | ServerMessage::Alive | ServerMessage::Receiving | ServerMessage::Busy => {}
             ServerMessage::Closed(reason) => {
                 tracing::debug!(reason, "link lost");
                 self.tracker.on_link_lost(link, &format!("the connection was lost: {reason}"));

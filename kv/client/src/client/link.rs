@@ -108,6 +108,9 @@ impl Link {
                 return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
             }
             self.reads += 1;
+            if !self.incoming.has_frame() {
+                self.liveness.on_progress(Instant::now());
+            }
         }
     }
 

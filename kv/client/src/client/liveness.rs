@@ -55,6 +55,8 @@ struct Probe {
 pub(super) struct Liveness {
     /// When the last response arrived, or when a request was sent while none was outstanding.
     waiting_since: Instant,
+    /// When a part of a request or of a response last arrived.
+    progressed_at: Instant,
     /// The moving average of the time until the next response. It starts at the round trip time.
     usual_wait: Duration,
     /// The moving average of the time in which the node responds to a probe.
@@ -71,6 +73,7 @@ impl Liveness {
     pub(super) fn new(round_trip: Duration, now: Instant) -> Liveness {
         Liveness {
             waiting_since: now,
+            progressed_at: now,
             usual_wait: round_trip,
             round_trip,
             is_first_wait: false,
@@ -94,9 +97,21 @@ impl Liveness {
                     self.round_trip = average(self.round_trip, now.saturating_duration_since(self.probed_at));
                 }
             }
+            ServerMessage::Receiving => self.on_progress(now),
             ServerMessage::Busy => self.is_busy = true,
             ServerMessage::Leader(_) | ServerMessage::Closed(_) => {}
         }
+    }
+
+    /// Records that a part of a frame has arrived, at the node or at the client.
+    pub(super) fn on_progress(&mut self, now: Instant) {
+        self.progressed_at = now;
+    }
+
+    /// Returns how long the client has been waiting without progress. A transfer over a slow link is progress, because it
+    /// would take just as long with another node.
+    pub(super) fn stagnated(&self, now: Instant) -> Duration {
+        now.saturating_duration_since(self.waiting_since.max(self.progressed_at))
     }
 
     fn on_response(&mut self, now: Instant) {
@@ -109,7 +124,7 @@ impl Liveness {
     }
 
     /// Returns how long the client has been waiting for the next response.
-    pub(super) fn waited(&self, now: Instant) -> Duration {
+    fn waited(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.waiting_since)
     }
 

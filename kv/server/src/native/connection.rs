@@ -239,7 +239,8 @@ impl ConnectionState {
             }
         }
         if self.frames.has_part() && self.acknowledged_at.elapsed() >= ACKNOWLEDGEMENT_INTERVAL {
-            (self.owes_alive, self.acknowledged_at) = (true, Instant::now());
+            self.acknowledged_at = Instant::now();
+            append_frame(&ServerMessage::Receiving, &mut self.out)?;
         }
         Ok(())
     }

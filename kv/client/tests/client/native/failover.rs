@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use kv_api::{Command, Reply};
-use kv_client::wire::{Leader, Request, Response, ServerMessage, WatchEvent};
+use kv_client::wire::{ClientResponse, Leader, Request, Response, ServerMessage, WatchEvent};
 use kv_client::{Client, WatchPosition};
 use tokio::time::timeout;
 
-use super::node::{CLUSTER, ClientLink, FakeNode, TestCa, within};
+use super::node::{CLUSTER, ClientLink, FakeNode, TestCa, frame_of, within};
 
 /// Less than the client waits for the response of a running node.
 const SOON: Duration = Duration::from_millis(1400);
@@ -119,4 +119,34 @@ async fn keeps_its_write(is_busy: bool) {
     assert!(timeout(Duration::from_millis(500), dialed).await.is_err(), "the client has left the leader");
     cluster.link.respond(request.id, WRITTEN).await;
     assert!(within(put).await.unwrap());
+}
+
+#[tokio::test]
+async fn a_slow_transfer_in_either_direction_keeps_its_node() {
+    let slow_transfer = async |is_upload: bool| {
+        let mut cluster = Cluster::start().await;
+        let put = cluster.start_put();
+        let id = cluster.link.next_after_session().await.id;
+        let response = frame_of(&ServerMessage::Responses(vec![ClientResponse { id, response: WRITTEN }]));
+        let (parts, rest) = if is_upload {
+            (vec![frame_of(&ServerMessage::Receiving); 6], response)
+        } else {
+            // The response to a probe must not land inside the frame.
+            cluster.leader.fall_silent();
+            cluster.link.send(&ServerMessage::Busy).await;
+            (response[..6].chunks(1).map(Vec::from).collect(), response[6..].to_vec())
+        };
+        // The transfer takes longer than the client waits for a node that makes no progress.
+        for part in parts {
+            cluster.link.send_bytes(part).await;
+            let [second, third] = &cluster.followers;
+            let dialed = async {
+                tokio::select! { _ = second.accept() => {}, _ = third.accept() => {} }
+            };
+            assert!(timeout(Duration::from_millis(500), dialed).await.is_err(), "the client has left the leader");
+        }
+        cluster.link.send_bytes(rest).await;
+        assert!(within(put).await.unwrap());
+    };
+    tokio::join!(slow_transfer(true), slow_transfer(false));
 }

@@ -210,7 +210,7 @@ pub async fn write(stream: &mut (impl AsyncWriteExt + Unpin), bytes: &[u8]) {
     let _ = within(stream.flush()).await;
 }
 
-fn frame_of(message: &impl serde::Serialize) -> Vec<u8> {
+pub fn frame_of(message: &impl serde::Serialize) -> Vec<u8> {
     let mut frame = Vec::new();
     append_frame(message, &mut frame).unwrap();
     frame

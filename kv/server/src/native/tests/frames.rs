@@ -59,7 +59,7 @@ async fn a_frame_that_arrives_slowly_is_acknowledged() {
     assert_eq!(client.exchange(&self::frame([])).await, ServerMessage::Alive);
     for part in [&frame[..4000], &frame[4000..8000]] {
         tokio::time::sleep(Duration::from_millis(3)).await;
-        assert_eq!(client.exchange(part).await, ServerMessage::Alive);
+        assert_eq!(client.exchange(part).await, ServerMessage::Receiving);
     }
     assert!(matches!(client.exchange(&frame[8000..]).await, ServerMessage::Responses(_)));
 }
@@ -79,9 +79,13 @@ async fn a_node_says_when_it_stops_reading_and_when_it_reads_again() {
 async fn a_node_is_busy_until_it_has_decoded_a_large_frame() {
     let log = FakeLog::alone();
     let (mut client, _closed, frame) = (RawClient::connect(&log), log.gate.lock().await, frame([put(1, 1 << 20)]));
-    assert_eq!(client.exchange(&frame[..100]).await, ServerMessage::Busy);
-    client.stream.write_all(&frame[100..]).await.unwrap();
-    while client.exchange(&[]).await == ServerMessage::Busy {}
+    for (part, expected) in [(&frame[..100], ServerMessage::Busy), (&frame[100..], ServerMessage::Alive)] {
+        let mut message = client.exchange(part).await;
+        while message == ServerMessage::Receiving {
+            message = client.exchange(&[]).await;
+        }
+        assert_eq!(message, expected);
+    }
     assert_eq!(client.exchange(&self::frame([])).await, ServerMessage::Alive);
 }
 
