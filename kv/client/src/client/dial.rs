@@ -17,6 +17,7 @@ use rustls::{AlertDescription, CertificateError};
 use rustls_pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsConnector;
 
@@ -37,6 +38,9 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(100);
 const ATTEMPTS_MAX: usize = 16;
 /// The minimum time limit for hellos with credentials: the node may hash a password, and ask the leader.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// The maximum number of watches that connect at a time. Hundreds of handshakes at once would delay the node's response
+/// to a probe, so that the client would leave the node, and all its watches would connect again.
+const WATCH_DIALS_MAX: usize = 4;
 
 pub(super) type Stream = tokio_rustls::client::TlsStream<TcpStream>;
 
@@ -80,11 +84,17 @@ pub(super) struct Dialer {
     tls: ClientTls,
     credentials: Option<Credentials>,
     step_timeout: Duration,
+    watch_dials: Semaphore,
 }
 
 impl Dialer {
     pub(super) fn new(tls: ClientTls, credentials: Option<Credentials>, request_timeout: Duration) -> Dialer {
-        Dialer { tls, credentials, step_timeout: (request_timeout / 4).clamp(STEP_TIMEOUT_MIN, STEP_TIMEOUT_MAX) }
+        Dialer {
+            tls,
+            credentials,
+            step_timeout: (request_timeout / 4).clamp(STEP_TIMEOUT_MIN, STEP_TIMEOUT_MAX),
+            watch_dials: Semaphore::new(WATCH_DIALS_MAX),
+        }
     }
 
     /// Opens a connection for requests to one of these nodes, each `host:port`. Returns the outcome with the address of
@@ -109,7 +119,8 @@ impl Dialer {
         cluster: ClusterId,
         request: &[u8],
     ) -> Result<Stream, DialError> {
-        let address = target.to_string();
+        // The semaphore is never closed.
+        let (_permit, address) = (self.watch_dials.acquire().await, target.to_string());
         let connected = self.connect(&self.connector().await, &address, target).await?;
         Ok(self.greet(&address, connected, Some(cluster), Purpose::Watch, request).await?.0.stream)
     }

@@ -22,6 +22,7 @@ use super::request_tracker::RETRY_BACKOFF;
 use super::{CLOSED, Client, ClientError};
 use crate::WatchPosition;
 use crate::backoff::random;
+use crate::error::without_advice;
 use crate::protocol::ErrorCode;
 use crate::wire::{Failure, FrameReader, HelloError, HelloRejection, WatchEvent, WatchRequest, append_frame};
 
@@ -74,6 +75,7 @@ impl Watch {
         let (sender, changes) = mpsc::channel(UNREAD_MAX);
         let (started_sender, started) = oneshot::channel();
         let (read_sender, read_through) = watch::channel(WatchPosition::before(1));
+        let (interruption, last_interruption) = watch::channel("no node started the watch".to_owned());
         let start_timeout = client.inner.request_timeout;
         let task = WatchTask {
             connections: client.inner.status.clone(),
@@ -83,6 +85,7 @@ impl Watch {
             started: Some(started_sender),
             changes: sender,
             read_through: read_sender,
+            interruption,
             full_since: None,
             // Shorter than the caller's timeout, so that the reason still reaches the caller.
             start_timeout: start_timeout * 3 / 4,
@@ -93,7 +96,7 @@ impl Watch {
         watch.position = match timeout(start_timeout, started).await {
             Ok(Ok(started)) => started?,
             Ok(Err(_)) => return Err(ClientError::NoResponse { reason: CLOSED.to_owned() }),
-            Err(_) => return Err(ClientError::NoResponse { reason: "no node started the watch".to_owned() }),
+            Err(_) => return Err(ClientError::NoResponse { reason: last_interruption.borrow().clone() }),
         };
         Ok(watch)
     }
@@ -181,6 +184,8 @@ struct WatchTask {
     started: Option<oneshot::Sender<Result<WatchPosition, ClientError>>>,
     changes: mpsc::Sender<WatchItem>,
     read_through: watch::Sender<WatchPosition>,
+    /// Why the last attempt has failed, for a caller whose watch does not start in time.
+    interruption: watch::Sender<String>,
     /// The time since which nodes have reported too many watches.
     full_since: Option<Instant>,
     /// How long to wait for a node with capacity for the watch, or for a node of this cluster.
@@ -225,6 +230,7 @@ impl WatchTask {
                 }
                 StreamEnd::Interrupted(reason) => {
                     tracing::debug!(reason, "watch interrupted");
+                    self.interruption.send_replace(format!("no node started the watch: {}", without_advice(&reason)));
                     None
                 }
                 StreamEnd::CutOff(reason) => {

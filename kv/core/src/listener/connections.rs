@@ -189,6 +189,16 @@ impl Connection {
         Busy { connection: self.clone(), is_anonymous: true, _user_permit: AccountPermit::default() }
     }
 
+    /// Returns whether more than three quarters of the connections that may be busy are busy, in total or at this
+    /// connection's address.
+    pub fn is_near_limit(&self) -> bool {
+        let table = self.all.table();
+        let own = table.addresses.get(&self.address).map_or(0, |own| own.busy);
+        [(table.busy, self.all.total_max), (own, self.all.per_address_max)]
+            .into_iter()
+            .any(|(busy, max)| 4 * busy > 3 * busy_max(max))
+    }
+
     /// Returns whether no request is in progress, apart from anonymous requests.
     pub fn is_idle(&self) -> bool {
         *self.requests() == 0

@@ -18,8 +18,8 @@ use super::outgoing::write_all;
 
 /// The time limit for the exchange.
 const TIMEOUT: Duration = Duration::from_secs(5);
-const TOO_MANY_CLIENTS: &str = "too many clients are connected, in total, from this address or of this user; close some, try \
-                                another node, or raise the node's file limit or --connections-per-address";
+const TOO_MANY_CLIENTS: &str = "too many clients are connected for the node's file limit, --connections-per-address or the \
+                                share of one user; close some, or try another node";
 
 /// A client that is served.
 pub(super) struct Greeted {
@@ -91,8 +91,10 @@ async fn admit(
         }
         _ => NotServed::Unavailable(failure(denial)),
     })?;
-    let busy = counted.begin_request(service.auth().account(&principal));
-    let busy = busy.map_err(|_| NotServed::Unavailable(failure(kv_core::Error::Busy(TOO_MANY_CLIENTS))))?;
+    // Watches leave the last connections to requests, or one client's watches could keep all other clients out.
+    let busy = counted.begin_request(service.auth().account(&principal)).ok();
+    let busy = busy.filter(|_| purpose == Purpose::Requests || !counted.is_near_limit());
+    let busy = busy.ok_or_else(|| NotServed::Unavailable(failure(kv_core::Error::Busy(TOO_MANY_CLIENTS))))?;
     Ok(Greeted { principal, purpose, busy })
 }
 
