@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::Semaphore;
 
 use super::dial::Dialer;
 use super::driver::Driver;
@@ -142,9 +142,8 @@ impl ClientBuilder {
         let tracker = RequestTracker::new(self.session_ttl, seed);
         let (driver, mut status) =
             Driver::new(dialer.clone(), self.endpoints.clone(), self.follows_leader, tracker, seed);
-        let (submissions, submitted) = mpsc::unbounded_channel();
-        let watches = driver.watches();
-        tokio::spawn(driver.run(submitted));
+        let (submissions, watches) = (driver.submissions.clone(), driver.watches());
+        tokio::spawn(driver.run());
         let client = Client {
             inner: Arc::new(Inner {
                 dialer,

@@ -17,46 +17,25 @@ mod dialing;
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use consensus_api::{ClusterId, SeededRandom};
 use kv_api::SessionId;
-use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot, watch};
+use tokio::sync::watch;
 
 use super::clock;
 use super::dial::Dialer;
 use super::error::ClientError;
 use super::link::Link;
 use super::liveness::{Expected, StallTolerance};
-use super::request_tracker::{LinkId, Outcome, RequestKind, RequestTracker, Waiter};
+use super::request_tracker::{LinkId, RequestTracker};
+use super::submissions::{Caller, Submission, Submissions};
 use crate::wire::{Leader, Response, ServerMessage};
 use dialing::Attempt;
 
 /// How long a running node may leave all requests outstanding, beyond four times its usual wait.
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(2);
-/// The maximum number of requests taken from the callers in one batch.
-const SUBMISSIONS_MAX: usize = 1024;
-
-/// A caller that waits for a response.
-pub(super) struct Caller {
-    pub(super) response: oneshot::Sender<Outcome>,
-    /// The caller's slot in the window, or `None` for the client's internal requests.
-    pub(super) _permit: Option<OwnedSemaphorePermit>,
-}
-
-impl Waiter for Caller {
-    fn is_cancelled(&self) -> bool {
-        self.response.is_closed()
-    }
-}
-
-/// A request from a caller to the driver. It travels in a box, because the channel allocates 32 slots for each client.
-pub(super) struct Submission {
-    pub(super) kind: RequestKind,
-    pub(super) deadline: Instant,
-    pub(super) caller: Caller,
-}
 
 /// The node of the active link, to which watches connect as well.
 #[derive(Clone, Copy, Debug)]
@@ -80,6 +59,7 @@ pub(super) struct DriverStatus {
 
 pub(super) struct Driver {
     dialer: Arc<Dialer>,
+    pub(super) submissions: Arc<Submissions>,
     /// The endpoints, in the order in which they are dialed next.
     endpoints: Vec<String>,
     /// Whether the client dials the leader and other members, and not only the endpoints that it was given.
@@ -89,8 +69,8 @@ pub(super) struct Driver {
     /// The replaced links that still have outstanding requests, or whose node may turn out to have stalled.
     draining: Vec<Link>,
     stall_tolerance: StallTolerance,
-    /// Each running watch holds a reference, and notifies the driver when it starts.
-    watches: Arc<Notify>,
+    /// Each running watch holds a reference.
+    watches: Arc<()>,
     attempt: Option<Attempt>,
     /// The requests with lower ids were submitted before the last attempt to connect began.
     first_id_after_dial: u64,
@@ -128,6 +108,7 @@ impl Driver {
         endpoints.rotate_left(first);
         let driver = Driver {
             dialer,
+            submissions: Arc::default(),
             endpoints,
             follows_leader,
             tracker,
@@ -154,12 +135,12 @@ impl Driver {
     }
 
     /// Returns the handle that a watch upgrades and holds, so that the driver probes an otherwise idle connection.
-    pub(super) fn watches(&self) -> Weak<Notify> {
+    pub(super) fn watches(&self) -> Weak<()> {
         Arc::downgrade(&self.watches)
     }
 
     /// Runs until every `Client` is dropped or one of them is closed.
-    pub(super) async fn run(mut self, mut submissions: mpsc::UnboundedReceiver<Box<Submission>>) {
+    pub(super) async fn run(mut self) {
         let mut taken = Vec::new();
         let mut timer = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         loop {
@@ -184,24 +165,15 @@ impl Driver {
                         self.on_message(link, message);
                     }
                 }
-                count = submissions.recv_many(&mut taken, SUBMISSIONS_MAX) => {
-                    if count == 0 {
-                        break;
+                is_open = poll_fn(|context| self.submissions.poll_take(context, &mut taken)) => {
+                    for Submission { kind, deadline, caller } in taken.drain(..) {
+                        self.tracker.submit(kind, Some(caller), Some(deadline));
                     }
-                    let mut is_over = false;
-                    for submission in taken.drain(..) {
-                        let Submission { kind, deadline, caller } = *submission;
-                        match kind {
-                            RequestKind::Stop => is_over = true,
-                            kind => self.tracker.submit(kind, Some(caller), Some(deadline)),
-                        }
-                    }
-                    if is_over {
+                    if !is_open {
                         break;
                     }
                 }
                 outcome = dialing::finished(&mut self.attempt) => self.on_dialed(outcome),
-                () = self.watches.notified() => {}
                 () = &mut timer => {}
             }
         }
@@ -321,8 +293,16 @@ impl Driver {
     }
 }
 
+impl Drop for Driver {
+    /// Fails the waiting and all later requests if the driver's runtime stops.
+    fn drop(&mut self) {
+        self.submissions.close();
+        let _ = self.submissions.poll_take(&mut Context::from_waker(Waker::noop()), &mut Vec::new());
+    }
+}
+
 /// Returns what the client expects from the node of a link.
-fn expected(tracker: &RequestTracker<Caller>, watches: &Arc<Notify>, link: &Link) -> Expected {
+fn expected(tracker: &RequestTracker<Caller>, watches: &Arc<()>, link: &Link) -> Expected {
     match tracker.in_flight(link.id) {
         0 if Arc::strong_count(watches) > 1 => Expected::Changes,
         0 => Expected::Nothing,

@@ -17,6 +17,7 @@ mod liveness;
 mod request_tracker;
 mod scan;
 mod session;
+mod submissions;
 #[cfg(test)]
 mod tests;
 mod watch;
@@ -29,13 +30,14 @@ use kv_api::{
     Command, CommandError, Compare, Deleted, Expect, Item, KeyRange, Operation, Reply, SessionId, Txn, TxnReply,
     Written,
 };
-use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch as seen};
+use tokio::sync::{Semaphore, oneshot, watch as seen};
 
 use crate::WatchPosition;
 use crate::protocol::Consistency;
 use crate::wire::{FRAME_BYTES_MAX, Request, Response};
-use driver::{Caller, DriverStatus, Submission};
+use driver::DriverStatus;
 use request_tracker::RequestKind;
+use submissions::{Caller, Submission, Submissions};
 
 pub use builder::ClientBuilder;
 pub use error::ClientError;
@@ -46,11 +48,17 @@ const CLOSED: &str = "the client was closed";
 
 struct Inner {
     dialer: Arc<dial::Dialer>,
-    submissions: mpsc::UnboundedSender<Box<Submission>>,
+    submissions: Arc<Submissions>,
     status: seen::Receiver<DriverStatus>,
-    watches: Weak<Notify>,
+    watches: Weak<()>,
     window: Arc<Semaphore>,
     request_timeout: Duration,
+}
+
+impl Drop for Inner {
+    fn drop(&mut self) {
+        self.submissions.close();
+    }
 }
 
 /// A client of a cluster. It is cheap to clone; clones share the connection, the window and the session.
@@ -235,13 +243,7 @@ impl Client {
             None => Ok(()),
         };
         self.inner.window.close();
-        // Other clones still hold senders, so the driver needs an explicit stop.
-        let (response, _) = oneshot::channel();
-        let _ = self.inner.submissions.send(Box::new(Submission {
-            kind: RequestKind::Stop,
-            deadline: Instant::now(),
-            caller: Caller { response, _permit: None },
-        }));
+        self.inner.submissions.close();
         let mut status = self.inner.status.clone();
         while status.changed().await.is_ok() {}
         closed
@@ -294,7 +296,7 @@ impl Client {
         };
         let (response, responded) = oneshot::channel();
         let caller = Caller { response, _permit: Some(permit) };
-        if self.inner.submissions.send(Box::new(Submission { kind, deadline, caller })).is_err() {
+        if !self.inner.submissions.push(Submission { kind, deadline, caller }) {
             return Err(unsent(CLOSED));
         }
         responded.await.unwrap_or_else(|_| {

@@ -57,8 +57,6 @@ pub(super) enum RequestKind {
     Open,
     /// Closes a session.
     Close(SessionId),
-    /// Stops the driver. The driver handles this request without the tracker.
-    Stop,
 }
 
 impl RequestKind {
@@ -68,7 +66,7 @@ impl RequestKind {
         match self {
             RequestKind::Write(command) => FLAT + command.bytes(),
             RequestKind::Read(request) => request.bytes(),
-            RequestKind::Open | RequestKind::Close(_) | RequestKind::Stop => FLAT,
+            RequestKind::Open | RequestKind::Close(_) => FLAT,
         }
     }
 }
@@ -325,7 +323,6 @@ impl<W: Waiter> RequestTracker<W> {
             }
             RequestKind::Close(session) => Request::Write(Command::CloseSession { session: *session }.into()),
             // The driver handles it.
-            RequestKind::Stop => return None,
         };
         pending.link = Some(link);
         pending.attempts += 1;
@@ -459,7 +456,7 @@ impl<W: Waiter> RequestTracker<W> {
                 ClientError::Unknown { reason: because(&pending.unknown_reason) }
             }
             RequestKind::Write(_) => ClientError::NotApplied { reason: because(&pending.rejection) },
-            RequestKind::Read(_) | RequestKind::Open | RequestKind::Close(_) | RequestKind::Stop => {
+            RequestKind::Read(_) | RequestKind::Open | RequestKind::Close(_) => {
                 ClientError::NoResponse { reason: because(&pending.rejection) }
             }
         };
