@@ -16,6 +16,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::TryFutureExt;
 use futures_util::future::join_all;
 use kv_api::{Batch, Quantity, Reply, SessionLimit};
 use kv_machine::AuthState;
@@ -64,15 +65,16 @@ impl WriteQueue {
         self.throttle.try_start()
     }
 
-    /// Queues a write that `users` have authorized, and waits for its response. `memory` is released with the response.
-    pub(super) async fn write(
+    /// Queues a write that `users` have authorized, and returns the future of its response. `memory` is released with
+    /// the response.
+    pub(super) fn write(
         self: &Arc<Self>,
         writer: &Arc<Writer>,
         request: Admitted,
         users: Arc<AuthState>,
         deadline: Instant,
         memory: Option<Reservation>,
-    ) -> Response {
+    ) -> impl Future<Output = Response> + use<> {
         let (response, responded) = oneshot::channel();
         let is_first = {
             let mut waiting = self.waiting.lock();
@@ -83,20 +85,20 @@ impl WriteQueue {
             // The proposal needs a task of its own, because each client may leave at any time.
             tokio::spawn(self.clone().propose_waiting(writer.clone()));
         }
-        responded.await.unwrap_or_else(|_| Response::Done(Err(Unknown::Abandoned("the node has stopped").into())))
+        responded.unwrap_or_else(|_| Response::Done(Err(Unknown::Abandoned("the node has stopped").into())))
     }
 
     /// Waits for a permit, and then proposes all queued writes.
     async fn propose_waiting(self: Arc<Self>, writer: Arc<Writer>) {
         let Some(idle_sessions) = &self.idle_sessions else {
             let _started = self.throttle.start().await;
+            join_arrived().await;
             let batches = self.take_batches(Some(DEADLINE_SPREAD_MAX));
             join_all(batches.into_iter().map(|batch| propose_once(&writer, still_wanted(batch)))).await;
             return;
         };
         let mut first_permit = Some(self.throttle.permits.acquire().await);
-        // Yield, so that requests which have arrived meanwhile join the batch.
-        tokio::task::yield_now().await;
+        join_arrived().await;
         let mut proposals = Vec::new();
         for batch in self.take_batches(None) {
             let (permit, permits, writer) = (first_permit.take(), &self.throttle.permits, &writer);
@@ -128,6 +130,11 @@ impl WriteQueue {
         };
         std::iter::from_fn(|| batcher.next_batch_of(matches)).collect()
     }
+}
+
+/// Lets the thread poll its sockets, so that the requests which have arrived meanwhile join the batch.
+async fn join_arrived() {
+    tokio::task::yield_now().await;
 }
 
 /// Fails the writes that have timed out in the queue or whose clients have left, and returns the others.

@@ -8,7 +8,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use kv_api::{Command, Reply, Request};
 use kv_machine::AuthState;
 use tokio::time::Instant;
@@ -70,19 +69,21 @@ impl Writer {
         deadline: Instant,
     ) -> Vec<Result<Reply, Error>> {
         let queued = requests.iter().map(|it| self.queue.write(self, it.clone(), users.clone(), deadline, None));
-        let responses = join_all(queued).await;
-        let unexecuted = requests.into_iter().zip(&responses).filter(|(_, it)| matches!(it, Response::NotExecuted));
-        let unexecuted: Vec<Admitted> = unexecuted.map(|(request, _)| request).collect();
-        let mut repeated = Vec::new().into_iter();
-        if !unexecuted.is_empty() {
-            let left = deadline.saturating_duration_since(Instant::now());
-            repeated = Box::pin(self.execute_apart(principal, unexecuted, left)).await.into_iter();
+        let queued: Vec<_> = queued.collect();
+        let (mut outcomes, mut unexecuted) = (Vec::with_capacity(requests.len()), Vec::new());
+        for (position, response) in queued.into_iter().enumerate() {
+            match response.await {
+                Response::Done(outcome) => outcomes.push(outcome),
+                Response::NotExecuted => unexecuted.push(position),
+            }
         }
-        let outcome_of = |response| match response {
-            Response::Done(outcome) => Some(outcome),
-            Response::NotExecuted => repeated.next(),
-        };
-        responses.into_iter().filter_map(outcome_of).collect()
+        if !unexecuted.is_empty() {
+            let again = unexecuted.iter().map(|position| requests[*position].clone()).collect();
+            let left = deadline.saturating_duration_since(Instant::now());
+            let repeated = Box::pin(self.execute_apart(principal, again, left)).await;
+            unexecuted.into_iter().zip(repeated).for_each(|(position, outcome)| outcomes.insert(position, outcome));
+        }
+        outcomes
     }
 
     async fn execute_apart(

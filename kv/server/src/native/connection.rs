@@ -102,9 +102,11 @@ pub(super) async fn serve(
     leader: watch::Receiver<Leader>,
     stopped: watch::Receiver<()>,
 ) {
-    let state = ConnectionState::new(service, principal);
+    let mut state = ConnectionState::new(service, principal);
     let events = events(&state, leader, stopped.clone());
-    let reason = match serve_requests(state, events, &mut *stream).await {
+    let outcome = serve_requests(&mut state, events, &mut *stream).await;
+    drop(state);
+    let reason = match outcome {
         Ok(()) => "the node is stopping; connect to another".to_owned(),
         Err(error @ (ConnectionError::Read(ReceiveError::Read(_)) | ConnectionError::Write(_))) => {
             return tracing::debug!(%error, "client's connection lost");
@@ -120,7 +122,7 @@ pub(super) async fn serve(
 
 /// Returns `Ok` once the node is stopping and all requests have their responses.
 async fn serve_requests(
-    mut state: ConnectionState,
+    state: &mut ConnectionState,
     mut events: SelectAll<BoxStream<'static, Event>>,
     stream: &mut dyn Stream,
 ) -> Result<(), ConnectionError> {

@@ -58,7 +58,12 @@ fn results_of(service: &Service, principal: &Principal) -> MemoryPool {
 pub(super) async fn write(service: Arc<Service>, principal: Arc<Principal>, batch: WriteBatch<Write>) -> Done {
     let WriteBatch { requests, tags, bytes, result_bytes } = batch;
     let (since, timeout) = (Instant::now(), tags.iter().map(|write| write.timeout).max().unwrap_or_default());
-    let (outcomes, mut reservation) = match results_of(&service, &principal).reserve(result_bytes, timeout / 2).await {
+    let reserved = match result_bytes {
+        0 => Ok(Reservation::default()),
+        // Box this future, to keep the futures of puts small.
+        _ => Box::pin(async { results_of(&service, &principal).reserve(result_bytes, timeout / 2).await }).await,
+    };
+    let (outcomes, mut reservation) = match reserved {
         Ok(reservation) => {
             let left = timeout.saturating_sub(since.elapsed());
             (service.write().execute_all(&principal, requests, left).await, reservation)
