@@ -328,6 +328,12 @@ pub enum StorageError {
     /// A write was refused because an earlier failure left the disk's state unknown. This error is always fatal.
     #[error("an earlier write to the log failed; check the disk, then restart the node")]
     EarlierWriteFailed,
+    /// A write was refused because the disk has reported an I/O error during maintenance. This error is always fatal.
+    #[error("{reason}")]
+    DiskFailed {
+        /// The text of that error, which names the remedy.
+        reason: String,
+    },
     /// The error of another store.
     #[error(transparent)]
     Other(StoreError),
@@ -335,10 +341,12 @@ pub enum StorageError {
 
 impl From<StorageError> for StoreError {
     fn from(error: StorageError) -> StoreError {
-        use StorageError::{BackgroundErrors, EarlierWriteFailed, PointerNotSynced};
+        use StorageError::{BackgroundErrors, DiskFailed, EarlierWriteFailed, PointerNotSynced};
         match error {
             StorageError::Other(error) => error,
-            PointerNotSynced { .. } | BackgroundErrors { .. } | EarlierWriteFailed => StoreError::fatal(error),
+            PointerNotSynced { .. } | BackgroundErrors { .. } | EarlierWriteFailed | DiskFailed { .. } => {
+                StoreError::fatal(error)
+            }
             _ => StoreError::recoverable(error),
         }
     }

@@ -52,6 +52,7 @@ mod compaction;
 mod damage_mark;
 mod database;
 mod directory;
+mod disk_failure;
 mod error;
 mod file_sizes;
 mod files;

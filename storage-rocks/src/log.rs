@@ -30,6 +30,7 @@ use rocksdb::{ColumnFamily, DB, ReadOptions};
 
 use crate::archive::{Archive, FileName, OpenFile};
 use crate::database::{Batch, Database, Durability, check_background};
+use crate::disk_failure::DiskFailure;
 use crate::error::StorageError;
 use crate::integrity::STEP_BYTES;
 use crate::preflight;
@@ -53,6 +54,7 @@ pub struct RocksLog {
     /// it.
     highest: AtomicU64,
     pub(crate) slot_states: SlotStates,
+    pub(crate) disk_failure: DiskFailure,
     delay_us: AtomicU64,
 }
 
@@ -69,6 +71,7 @@ impl RocksLog {
             base: Mutex::new(base),
             highest: AtomicU64::new(highest.0),
             slot_states,
+            disk_failure: DiskFailure::default(),
             delay_us: AtomicU64::new(0),
         })
     }
@@ -270,6 +273,7 @@ impl LogStore for RocksLog {
         if writes.is_empty() {
             return Ok(());
         }
+        self.disk_failure.check()?;
         let ranges = writes.iter().flat_map(|write| write.entries.ranges());
         let bytes = ranges.map(|(entry, _)| entry.size_bytes() + RECORD_FLAT_BYTES).sum();
         let commit = writes.iter().rev().find_map(|write| write.commit);

@@ -38,7 +38,7 @@ impl RocksStore {
         let live = self.tables().live();
         let (tables, log) = (FileSizes::of(live.path()), FileSizes::of(&self.path.join(directory::LOG)));
         let free_bytes = disk.available_bytes.saturating_sub(margin_bytes / 2);
-        if let Err(error) = live.set_background(tables.background_within(free_bytes)) {
+        if let Err(error) = self.maintained(live.set_background(tables.background_within(free_bytes))) {
             tracing::warn!(%error, "cannot adapt compaction to the free disk space");
         }
         Ok(DiskSpace {
@@ -55,7 +55,7 @@ impl RocksStore {
     /// # Errors
     /// Fails on an I/O error, or if the file system cannot allocate blocks without writing them.
     pub fn allocate_reserve(&self) -> Result<(), StorageError> {
-        self.reserve.lock().allocate(files::file_system(&self.path)?)
+        self.maintained(self.reserve.lock().allocate(files::file_system(&self.path)?))
     }
 
     /// Returns the reserve's disk space to the file system. Does nothing if no reserve is allocated.
@@ -63,7 +63,7 @@ impl RocksStore {
     /// # Errors
     /// Fails if the reserve file cannot be truncated and synced.
     pub fn release_reserve(&self) -> Result<(), StorageError> {
-        self.reserve.lock().release()
+        self.maintained(self.reserve.lock().release())
     }
 
     /// Rewrites the oldest quarter of a table's value files if its deleted values exceed their budget: half the size of
@@ -73,7 +73,7 @@ impl RocksStore {
     /// # Errors
     /// Fails if RocksDB reports an error.
     pub fn collect_garbage(&self, free_bytes: u64) -> Result<bool, StorageError> {
-        self.tables().live().collect_garbage(free_bytes)
+        self.maintained(self.tables().live().collect_garbage(free_bytes))
     }
 
     /// Frees the space of all trimmed entries. A trim alone deletes only some of their files. A file of the archive
@@ -82,7 +82,7 @@ impl RocksStore {
     /// # Errors
     /// Fails if RocksDB reports an error, or if a remaining entry cannot be read or written again.
     pub fn compact_log(&self) -> Result<(), StorageError> {
-        self.log().compact()
+        self.maintained(self.log().compact())
     }
 
     /// Frees the space of deleted records, except for large values in files that also contain live values. `live_bytes`
@@ -93,7 +93,7 @@ impl RocksStore {
     /// Fails if the disk cannot be measured or RocksDB reports an error.
     pub fn compact_tables(&self, live_bytes: u64) -> Result<(), StorageError> {
         self.snapshots().discard_unpinned();
-        self.tables().live().compact(self.compaction_space_bytes()?, live_bytes)
+        self.maintained(self.tables().live().compact(self.compaction_space_bytes()?, live_bytes))
     }
 
     /// Frees the space of some deleted large values that [`RocksStore::compact_tables`] left behind. Returns whether
@@ -102,7 +102,7 @@ impl RocksStore {
     /// # Errors
     /// Fails if the disk cannot be measured or RocksDB reports an error.
     pub fn rewrite_values(&self) -> Result<bool, StorageError> {
-        self.tables().live().rewrite_values(self.compaction_space_bytes()?)
+        self.maintained(self.tables().live().rewrite_values(self.compaction_space_bytes()?))
     }
 
     /// Removes all deleted large values that [`RocksStore::compact_tables`] left behind, however few they are. Returns
@@ -111,7 +111,12 @@ impl RocksStore {
     /// # Errors
     /// Fails if the disk cannot be measured or RocksDB reports an error.
     pub fn rewrite_all_values(&self) -> Result<bool, StorageError> {
-        self.tables().live().rewrite_all_values(self.compaction_space_bytes()?)
+        self.maintained(self.tables().live().rewrite_all_values(self.compaction_space_bytes()?))
+    }
+
+    /// Returns the outcome of a maintenance task. After an I/O error of the disk, the log accepts no further write.
+    fn maintained<T>(&self, outcome: Result<T, StorageError>) -> Result<T, StorageError> {
+        self.log().disk_failure.record(outcome)
     }
 
     /// Returns the space that a manual compaction may use. A quarter of the free space is left for writes to the log.
