@@ -1,7 +1,7 @@
 //! The queue of requests from the callers to the driver. The window bounds its length.
 //!
 //! tokio's channel would do, but it spreads over many cache lines. A program with thousands of clients then spends a
-//! tenth of its time in it.
+//! twentieth of its time in it.
 
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
