@@ -66,14 +66,19 @@ impl CountedTree {
     /// Loads the entries of these keys into the CPU's cache. A lookup waits for several cache misses, one after
     /// another. Here all keys descend together, so that their misses overlap.
     pub(in crate::state) fn prefetch(&self, keys: &[&[u8]]) {
-        let mut nodes = vec![&self.root; keys.len()];
+        let (mut nodes, mut wanted) = (vec![&self.root; keys.len()], Vec::with_capacity(WIDTH_MAX / 4 * keys.len()));
         // All leaves have the same depth.
         while nodes.first().is_some_and(|node| !node.is_leaf()) {
             nodes.iter_mut().zip(keys).for_each(|(node, key)| *node = &node.children[node.child_for(key)]);
             black_box(nodes.iter().fold(0, |widths, node| widths ^ node.list.len() ^ node.children.len()));
-            nodes.iter().for_each(|node| node.list.prefetch_slots());
+            // The few branches near the root are in the cache already.
+            if nodes.first().is_some_and(|node| node.children.first().is_none_or(TreeNode::is_leaf)) {
+                nodes.iter().flat_map(|node| node.list.searched_bytes()).for_each(|byte| wanted.push(byte));
+                load(&mut wanted);
+            }
         }
-        nodes.iter().zip(keys).for_each(|(node, key)| node.list.prefetch_record(key));
+        wanted.extend(nodes.iter().zip(keys).filter_map(|(node, key)| node.list.record_bytes(key)).flatten());
+        load(&mut wanted);
     }
 
     /// Inserts an entry or replaces its value, and returns the previous value. The value must fit a [`PackedValue`].
@@ -225,6 +230,12 @@ impl TreeNode {
         *self = TreeNode::branch(list.copy(0..half - 1), children);
         Some((list.key(half - 1).to_vec(), right))
     }
+}
+
+/// Reads these bytes, and empties the list. The CPU runs only a few hundred instructions ahead of a cache miss, so the
+/// more misses overlap, the less the loop does besides reading.
+fn load(bytes: &mut Vec<&u8>) {
+    black_box(bytes.drain(..).fold(0, |bits, byte| bits | byte));
 }
 
 /// Returns the shortest separator for two neighbouring leaves, which must not be empty.

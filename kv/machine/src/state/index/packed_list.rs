@@ -9,12 +9,12 @@
 //! and the slots, and then only the records with the head of its key. With many keys, each record is a cache miss.
 
 use std::cmp::Ordering;
-use std::hint::black_box;
 use std::ops::{Deref, Range};
 
 /// The maximum length of a value.
 const VALUE_BYTES_MAX: usize = 71;
 const SLOT_BYTES: usize = 8;
+const SLOTS_PER_CACHE_LINE: usize = 64 / SLOT_BYTES;
 /// The size of an entry beyond its key and its value.
 pub(in crate::state) const ENTRY_OVERHEAD_BYTES: usize = SLOT_BYTES + 1;
 
@@ -112,26 +112,28 @@ impl PackedList {
         Err(low)
     }
 
-    /// Loads what a search reads first into the CPU's cache: the prefix and the slots.
+    /// Returns a byte in each cache line that a search reads first: the prefix and the slots.
     #[inline]
-    pub(in crate::state) fn prefetch_slots(&self) {
-        black_box(self.bytes.first().copied());
-        prefetch(self.slots().as_flattened());
+    pub(in crate::state) fn searched_bytes(&self) -> impl Iterator<Item = &u8> {
+        let slots = self.slots().chunks(SLOTS_PER_CACHE_LINE).map(|group| &group[0][0]);
+        self.bytes.first().into_iter().chain(slots).chain(self.bytes.last())
     }
 
-    /// Loads the first record with the head of this key into the CPU's cache.
+    /// Returns the first and the last byte of the first record with the head of this key, if any.
     #[inline]
-    pub(in crate::state) fn prefetch_record(&self, key: &[u8]) {
+    pub(in crate::state) fn record_bytes(&self, key: &[u8]) -> Option<[&u8; 2]> {
         let at = self.count_heads_below(head_of(key, self.prefix_bytes));
-        if at < self.len {
-            black_box([self.bytes[self.start(at)], self.bytes[self.start(at + 1) - 1]]);
-        }
+        (at < self.len).then(|| [&self.bytes[self.start(at)], &self.bytes[self.start(at + 1) - 1]])
     }
 
     #[inline]
     fn count_heads_below(&self, head: u32) -> usize {
-        // The CPU fetches the cache lines of a linear search in parallel, and those of a binary search one by one.
-        self.slots().iter().filter(|slot| head_in(slot) < head).count()
+        // The CPU fetches the cache lines of a linear search in parallel, and those of a binary search one by one. So
+        // a linear search finds the group, and another finds the slot in it.
+        let slots = self.slots();
+        let groups = slots.as_chunks::<SLOTS_PER_CACHE_LINE>().0;
+        let start = SLOTS_PER_CACHE_LINE * groups.iter().filter(|[.., last]| head_in(last) < head).count();
+        start + slots[start..].iter().take(SLOTS_PER_CACHE_LINE).filter(|slot| head_in(slot) < head).count()
     }
 
     /// Inserts an entry or replaces its value, and returns the previous value. A value of the same length moves no
@@ -300,13 +302,6 @@ pub(in crate::state) fn shared_bytes(one: &[u8], other: &[u8]) -> usize {
     start + one[start..].iter().zip(&other[start..]).take_while(|(left, right)| left == right).count()
 }
 
-/// Reads a byte of each cache line. Nothing depends on these bytes, so the CPU continues while they arrive.
-#[inline]
-fn prefetch(bytes: &[u8]) {
-    const CACHE_LINE_BYTES: usize = 64;
-    black_box(bytes.iter().step_by(CACHE_LINE_BYTES).chain(bytes.last()).fold(0, |bits, byte| bits | byte));
-}
-
 /// Rounds a size up to a size class of jemalloc, which has four classes for each doubling.
 fn capacity_for(bytes: usize) -> usize {
     bytes.next_multiple_of((bytes.next_power_of_two() / 8).max(16))
@@ -349,6 +344,19 @@ mod tests {
         while list.len() > 0 {
             list.remove(0);
             assert!(list.bytes.capacity() <= list.bytes.len() * 3 / 2 + 16);
+        }
+    }
+
+    #[test]
+    fn a_search_finds_each_key_and_each_gap_in_a_list_of_any_length() {
+        let mut list = PackedList::default();
+        for len in 1..=64_u8 {
+            list.put(&[2 * len - 1], &[]);
+            for at in 0..len {
+                let (gap, key) = (list.search(&[2 * at]), list.search(&[2 * at + 1]));
+                assert_eq!((gap, key), (Err(at.into()), Ok(at.into())));
+            }
+            assert_eq!(list.search(&[2 * len]), Err(len.into()));
         }
     }
 
