@@ -6,12 +6,12 @@
 //! ```
 //!
 //! Most changes are replaced before they are evicted, and are then dropped from their [blocks](super::blocks). A change
-//! that is still the current item of its key is kept until a later change of the key has been evicted too: from then
-//! on, no read can see the state between the two changes.
+//! that is still the current item of its key is kept until a later change replaces it.
 //!
 //! Reads of older revisions need the *previous* item of each change. So with mvcc commands, a change counts as replaced
 //! only once its successor has reached the older half of the log. The newer half then has all its previous items, and a
-//! frequently written key still leaves nothing behind.
+//! frequently written key still leaves nothing behind. A change that was evicted before that is kept until its
+//! successor has been evicted too: from then on, no read can see the state between the two changes.
 //!
 //! Kept changes are dropped in bulk. An LSM tree merges a file with all files whose keys it overlaps: if each file
 //! edited some old blocks, each file would be merged with nearly the whole table.
@@ -250,14 +250,20 @@ impl ChangeLog {
         self.logged.push_back(Logged::new(kind, replaced));
         self.end =
             Segment { number: self.end.number + 1, revision, bytes_before: self.end.bytes_before + bytes as u64 };
-        if !self.keeps_previous {
-            self.release_previous(self.end.number);
-        }
     }
 
     /// Makes the newer half of the log keep its previous items from now on.
     pub(crate) fn keep_previous(&mut self) {
+        self.release_unless_kept();
         self.keeps_previous = true;
+    }
+
+    /// Releases all previous items, unless the log keeps them. Each release misses the CPU's cache, and the misses
+    /// overlap only if many changes are released together.
+    fn release_unless_kept(&mut self) {
+        if !self.keeps_previous {
+            self.release_previous(self.end.number);
+        }
     }
 
     /// Returns the change number from which no previous item is missing.
@@ -269,12 +275,13 @@ impl ChangeLog {
     /// the true previous change may have been dropped. A reader detects that from the version of a put, but a deletion
     /// has no version.
     pub(crate) fn restore_previous_from(&mut self, previous_from: Option<u64>) {
-        self.release_previous(previous_from.unwrap_or(u64::MAX).min(self.end.number));
-        for (_, logged) in (self.start().number..self.previous_from).zip(&mut self.logged) {
-            if logged.has(Logged::IS_DELETION) && logged.has(Logged::KEEPS_BEFORE) {
+        let (start, end) = (self.start().number, previous_from.unwrap_or(u64::MAX).min(self.end.number));
+        for (_, logged) in (start..end).zip(&mut self.logged) {
+            if logged.has(Logged::IS_DELETION) && logged.before().is_some_and(|before| before.number < start) {
                 logged.0 |= Logged::BEFORE_IS_UNCERTAIN;
             }
         }
+        self.release_previous(end);
     }
 
     /// Returns the number of the change that change `number` replaced, if known. See
@@ -285,15 +292,20 @@ impl ChangeLog {
         (logged.previous() > 0 && !logged.has(Logged::BEFORE_IS_UNCERTAIN)).then_some(logged.previous())
     }
 
-    /// Makes the changes before `end` release their previous changes that are still in the log.
+    /// Makes the changes before `end` release their previous changes that are still in the log. Without mvcc commands,
+    /// they also release those that were evicted.
     fn release_previous(&mut self, end: u64) {
         let start = self.start().number;
         for number in self.previous_from..end {
             // The casts are exact: offsets in memory.
             let logged = &mut self.logged[(number - start) as usize];
-            if let Some(at) = logged.before().and_then(|before| before.number.checked_sub(start)) {
-                logged.0 &= !Logged::KEEPS_BEFORE;
-                self.logged[at as usize].0 |= Logged::IS_REPLACED;
+            let Some(before) = logged.before().filter(|before| before.number >= start || !self.keeps_previous) else {
+                continue;
+            };
+            logged.0 &= !Logged::KEEPS_BEFORE;
+            match before.number.checked_sub(start) {
+                Some(at) => self.logged[at as usize].0 |= Logged::IS_REPLACED,
+                None => self.obsolete.push_back(before),
             }
         }
         self.previous_from = self.previous_from.max(end);
@@ -304,6 +316,7 @@ impl ChangeLog {
     /// stays until half of the log follows it. Otherwise, the next write could evict a range delete before any watch
     /// has read it.
     pub(crate) fn trim(&mut self, keep_from: u64) {
+        self.release_unless_kept();
         if self.previous_from < keep_from {
             let middle = self.end.bytes_before.saturating_sub(self.bytes_max / 2 + self.extension.bytes());
             let older = self.segments.partition_point(|segment| segment.bytes_before <= middle);
@@ -473,7 +486,22 @@ mod tests {
     }
 
     #[test]
-    fn an_evicted_current_item_is_kept_until_its_successor_is_evicted_too() {
+    fn only_with_mvcc_commands_is_an_evicted_item_kept_until_its_successor_is_evicted_too() {
+        for (has_mvcc, expected) in [(false, vec![1]), (true, vec![])] {
+            let mut log = of_changes(250);
+            if has_mvcc {
+                log.keep_previous();
+            }
+            for number in 1..=6 {
+                log.push(number, 100, put(1), change(1).filter(|_| number == 5));
+                log.trim(number);
+            }
+            assert_eq!((log.start().number, obsolete(&log)), (5, expected));
+        }
+    }
+
+    #[test]
+    fn an_evicted_current_item_is_kept_and_becomes_obsolete_before_its_deletion() {
         let mut log = of_changes(250);
         // 1 and 2 write a key each, 3 replaces 2, and 5 deletes the key of 1.
         for (number, kind, replaced) in
