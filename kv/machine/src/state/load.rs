@@ -15,10 +15,11 @@ use super::index::index_key::IndexKey;
 use super::index::restored_items::RestoredItems;
 use super::{IndexProgress, IndexedItem, ReportProgress, threads};
 use crate::error::KvError;
-use crate::tables::block::{self, Block, Footprint, Members};
+use crate::tables::block::{Block, Footprint, Members};
+use crate::tables::marks::read_marks;
 use crate::tables::read;
 use crate::tables::record::{StoredChange, number_in};
-use crate::tables::schema::{CHANGES, Progress, REMAINING};
+use crate::tables::schema::{CHANGES, Progress};
 
 /// The number of changes between two reports of the progress.
 const CHANGES_PER_REPORT: u64 = 4096;
@@ -129,18 +130,6 @@ fn parts(numbers: Range<u64>) -> Vec<Range<u64>> {
     let width = numbers.end.div_ceil(PARTS_MAX).max(PART_NUMBERS_MIN);
     // The cast is exact on 64-bit targets.
     numbers.clone().step_by(width as usize).map(|start| start..numbers.end.min(start.saturating_add(width))).collect()
-}
-
-/// Reads the table `remaining`.
-fn read_marks(tables: &(impl TableRead + ?Sized)) -> Result<BTreeMap<u64, u64>, KvError> {
-    let mut marks = BTreeMap::new();
-    read::scan(tables, REMAINING, &[], None, |key, stored| {
-        let last = number_in(key)?;
-        let bits = stored.try_into().map_err(|_| block::damaged(last, "the set of its changes has the wrong size"))?;
-        marks.insert(last, u64::from_le_bytes(bits));
-        Ok(ControlFlow::Continue(()))
-    })?;
-    Ok(marks)
 }
 
 #[inline]

@@ -31,8 +31,9 @@ pub(crate) struct Footprint(u8);
 
 impl Footprint {
     pub(crate) const BITS: u32 = 6;
-    /// The size of a unit. Sizes are rounded up to whole units.
-    pub(crate) const UNIT_BYTES: usize = 256;
+    /// The size of a unit. A footprint has 4, 5, 6 or 7 units times a power of two, so sizes above 64 bytes are rounded
+    /// up by less than a quarter.
+    pub(crate) const UNIT_BYTES: usize = 16;
     const HAS_LONG_VALUE: u8 = 1 << (Footprint::BITS - 1);
     /// The typical size of a stored change without its key and value.
     const HEADER_BYTES: usize = 16;
@@ -41,7 +42,10 @@ impl Footprint {
     pub(crate) fn of(key: &[u8], value_bytes: usize) -> Footprint {
         let (flag, inline_bytes) = if is_long(value_bytes) { (Footprint::HAS_LONG_VALUE, 0) } else { (0, value_bytes) };
         let units = (Footprint::HEADER_BYTES + key.len() + inline_bytes).div_ceil(Footprint::UNIT_BYTES);
-        Footprint(flag | u8::try_from(units).unwrap_or(u8::MAX).min(Footprint::HAS_LONG_VALUE - 1))
+        let doublings = units.max(4).ilog2() - 2;
+        // A factor of 8 carries over into the next doubling.
+        let class = 4 * doublings as usize + units.max(4).div_ceil(1 << doublings) - 4;
+        Footprint(flag | u8::try_from(class).unwrap_or(u8::MAX).min(Footprint::HAS_LONG_VALUE - 1))
     }
 
     /// Reads a footprint from the lowest bits.
@@ -55,7 +59,8 @@ impl Footprint {
     }
 
     pub(crate) fn units(self) -> u16 {
-        (self.0 & !Footprint::HAS_LONG_VALUE).into()
+        let class = self.0 & !Footprint::HAS_LONG_VALUE;
+        u16::from(4 + class % 4) << (class / 4)
     }
 
     pub(crate) fn has_long_value(self) -> bool {
@@ -225,7 +230,7 @@ pub(crate) fn scan_changes(
 #[allow(clippy::unwrap_used)]
 mod tests {
     use consensus_api::Tables;
-    use kv_api::Item;
+    use kv_api::{Item, KvLimits};
     use memory::MemoryTables;
     use proptest::collection::btree_map;
     use proptest::prelude::*;
@@ -261,6 +266,17 @@ mod tests {
             }).unwrap();
             let expected = sizes.range(start..start + count).map(|(number, bytes)| (*number, *number, *bytes));
             prop_assert_eq!(found, expected.collect::<Vec<_>>());
+        }
+    }
+
+    #[test]
+    fn a_footprint_exceeds_the_size_of_its_change_by_less_than_a_quarter() {
+        let key = [0; KvLimits::APPLIED.key_bytes_max];
+        for (key, value_bytes) in (0..=4096).flat_map(|bytes| [(&key[..0], bytes), (&key[..], bytes)]) {
+            let bytes = (Footprint::HEADER_BYTES + key.len() + value_bytes).max(64);
+            let footprint = Footprint::from_bits(Footprint::of(key, value_bytes).to_bits());
+            let charged = usize::from(footprint.units()) * Footprint::UNIT_BYTES;
+            assert!((bytes..=bytes * 5 / 4).contains(&charged) && !footprint.has_long_value(), "{charged} for {bytes}");
         }
     }
 

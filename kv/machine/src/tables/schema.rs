@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   changes   number of a change  →  a block of changes up to that number (see `block` and `record`)
-//!   remaining number of a change  →  the changes of that block that are still needed, unless all are
+//!   remaining number of a change  →  the changes that are still needed in the blocks near that number (see `marks`)
 //!   values    number of a change  →  its value, if that is long
 //!   meta      "progress"          →  see `Progress`
 //!             "members"           →  membership
@@ -23,6 +23,8 @@
 use consensus_api::{LogIndex, LogTime, Table};
 use serde::{Deserialize, Serialize};
 
+pub use super::marks::read_marks;
+
 /// The names of the tables, by number. Open a store with these.
 pub const TABLES: [&str; 5] = ["changes", "meta", "sessions", "values", "remaining"];
 /// The metadata: one record for each of the `_KEY` constants in this module.
@@ -33,7 +35,7 @@ pub const SESSIONS: Table = Table(2);
 pub const CHANGES: Table = Table(0);
 /// The values longer than 4,096 bytes, keyed by the number of the change that wrote them.
 pub const VALUES: Table = Table(3);
-/// For each block that still holds dropped changes, under the block's key: the set of its other changes.
+/// For each block that still holds dropped changes, the set of its other changes; see [`read_marks`].
 pub const REMAINING: Table = Table(4);
 
 /// Holds a [`Progress`].

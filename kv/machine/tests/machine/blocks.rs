@@ -81,7 +81,8 @@ fn no_block_is_rewritten_while_the_dropped_values_are_within_their_budget() {
     put_all(&mut kv, 0..3000, "a");
     let before = kv.records(schema::CHANGES);
     put_all(&mut kv, (0..1000).filter(|key| key % 8 != 0), "b");
-    assert!(kv.records(schema::CHANGES).starts_with(&before) && kv.records(schema::REMAINING).len() > 15);
+    assert!(kv.records(schema::CHANGES).starts_with(&before) && kv.marks().len() > 15);
+    assert!(kv.records(schema::REMAINING).len() <= 5, "the marks of neighbouring blocks share a record");
 }
 
 #[test]

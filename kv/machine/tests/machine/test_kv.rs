@@ -173,13 +173,18 @@ impl TestKv {
 
     /// The numbers of the changes in the blocks, without the dropped changes.
     fn stored_numbers(&self) -> Vec<u64> {
-        let mut numbers = Vec::new();
-        for (mut key, block) in self.records(schema::CHANGES) {
-            let members = self.tables.get(schema::REMAINING, &key).unwrap().unwrap_or(block).get_u64_le();
+        let (mut numbers, marks) = (Vec::new(), self.marks());
+        for (mut key, mut block) in self.records(schema::CHANGES) {
             let last = key.get_u64();
+            let members = marks.get(&last).copied().unwrap_or(block.get_u64_le());
             numbers.extend((0..64).filter(|bit| members & (1 << bit) != 0).map(|bit| last - bit));
         }
         numbers
+    }
+
+    /// The blocks that hold dropped changes, each with the set of its other changes.
+    pub(crate) fn marks(&self) -> BTreeMap<u64, u64> {
+        schema::read_marks(&*self.tables).unwrap()
     }
 
     /// The number of long values in the tables.

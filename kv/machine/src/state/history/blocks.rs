@@ -16,10 +16,11 @@
 //! Blocks are local to a node. No reply, digest or quota depends on which blocks are rewritten.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::ops::{Range, RangeBounds};
 
 use super::change_log::Replaced;
 use crate::tables::block::{Footprint, Members};
+use crate::tables::marks::Page;
 
 /// The number of steps in which the fullness of a block is measured.
 const FULLNESS_STEPS: u32 = 24;
@@ -61,8 +62,8 @@ pub(crate) struct BlockEdit {
     pub(crate) remaining: Members,
     /// Whether the record of the block is replaced, or deleted if nothing remains.
     pub(crate) is_rewrite: bool,
-    /// Whether the table `remaining` has a record for the block.
-    pub(crate) is_marked: bool,
+    /// Whether the block had a [mark](crate::tables::marks) before.
+    pub(crate) was_marked: bool,
 }
 
 #[derive(Debug, Default)]
@@ -119,7 +120,7 @@ impl Blocks {
                 }
                 self.marked.extend(after.map(|after| (after, last)));
             }
-            edits.push(BlockEdit { remaining, is_rewrite: remaining.bits == 0, is_marked: before.is_some() });
+            edits.push(BlockEdit { remaining, is_rewrite: remaining.bits == 0, was_marked: before.is_some() });
         }
         edits
     }
@@ -140,8 +141,8 @@ impl Blocks {
 
     /// Returns the edits that rewrite the first `count_max` blocks with these keys that have dropped changes.
     pub(crate) fn rewrite(&mut self, keys: Range<u64>, count_max: usize) -> Vec<BlockEdit> {
-        let marked: Vec<u64> = self.marked_within(keys).take(count_max).collect();
-        marked.into_iter().map(|last| self.rewrite_block(last)).collect()
+        let marked: Vec<Members> = self.marked_within(keys).take(count_max).collect();
+        marked.into_iter().map(|block| self.rewrite_block(block.last)).collect()
     }
 
     /// Returns whether a block with one of these keys has dropped changes.
@@ -149,8 +150,14 @@ impl Blocks {
         self.marked_within(keys).next().is_some()
     }
 
-    fn marked_within(&self, keys: Range<u64>) -> impl Iterator<Item = u64> {
-        self.by_last.range(keys).filter(|(_, usage)| usage.dropped_units > 0).map(|(last, _)| *last)
+    /// Returns the marks that belong in a page.
+    pub(crate) fn marks_in(&self, page: Page) -> impl Iterator<Item = Members> {
+        self.marked_within(page.blocks())
+    }
+
+    fn marked_within(&self, keys: impl RangeBounds<u64>) -> impl Iterator<Item = Members> {
+        let marked = self.by_last.range(keys).filter(|(_, usage)| usage.dropped_units > 0);
+        marked.map(|(last, usage)| Members { last: *last, bits: usage.remaining })
     }
 
     fn rewrite_block(&mut self, last: u64) -> BlockEdit {
@@ -158,7 +165,7 @@ impl Blocks {
         let was_marked = usage.fullness().is_some_and(|fullness| self.marked.remove(&(fullness, last)));
         assert!(was_marked, "the block that ends with change {last} is rewritten without a dropped change");
         self.dropped_units -= u64::from(std::mem::take(&mut usage.dropped_units));
-        BlockEdit { remaining: Members { last, bits: usage.remaining }, is_rewrite: true, is_marked: true }
+        BlockEdit { remaining: Members { last, bits: usage.remaining }, is_rewrite: true, was_marked: true }
     }
 
     pub(crate) fn usage(&self) -> BlocksUsage {
@@ -182,8 +189,8 @@ mod tests {
         (blocks, changes)
     }
 
-    fn edit(bits: u64, is_rewrite: bool, is_marked: bool) -> [BlockEdit; 1] {
-        [BlockEdit { remaining: Members { last: 4, bits }, is_rewrite, is_marked }]
+    fn edit(bits: u64, is_rewrite: bool, was_marked: bool) -> [BlockEdit; 1] {
+        [BlockEdit { remaining: Members { last: 4, bits }, is_rewrite, was_marked }]
     }
 
     #[test]
@@ -201,11 +208,12 @@ mod tests {
         let (mut blocks, footprint) = (Blocks::default(), Footprint::of(b"k", 1));
         // Of the 32 changes, 18 are dropped and 14 remain.
         for (last, count) in [(8, 1), (16, 7), (24, 4), (32, 6)] {
-            blocks.add(Members { last, bits: 0xff }, 8, 0);
+            blocks.add(Members { last, bits: 0xff }, 8 * footprint.units(), 0);
             let dropped: Vec<_> = (last + 1 - count..=last).map(|number| Replaced { number, footprint }).collect();
             blocks.drop_changes(&dropped);
         }
-        let mut rewritten = |history_units: u64, count_max| -> Vec<u64> {
+        let mut rewritten = |history_changes: u64, count_max| -> Vec<u64> {
+            let history_units = history_changes * u64::from(footprint.units());
             let edits = blocks.rewrite_emptiest(history_units * Footprint::UNIT_BYTES as u64, count_max);
             edits.iter().map(|edit| edit.remaining.last).collect()
         };

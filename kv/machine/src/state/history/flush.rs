@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use consensus_api::{Table, TableBatch, Tables};
+use consensus_api::{Table, TableBatch};
 
 use super::blocks::BlockEdit;
 use super::change_log::Replaced;
@@ -14,8 +14,9 @@ use crate::error::KvError;
 use crate::state::recent::Chunk;
 use crate::state::store::{ReadError, Store};
 use crate::tables::block::{self, Block, BlockWriter};
+use crate::tables::marks::Page;
 use crate::tables::record::number_key;
-use crate::tables::schema::{CHANGES, Progress, REMAINING, VALUES};
+use crate::tables::schema::{CHANGES, Progress, VALUES};
 
 /// The maximum number of blocks that one batch rewrites for the budget. Queued writes wait meanwhile.
 const REWRITES_MAX: usize = 512;
@@ -113,7 +114,7 @@ impl Flusher {
             return Ok(false);
         }
         let edits = store.blocks.write().rewrite_emptiest(self.history_bytes, REWRITES_MAX);
-        add_edits(&*store.tables, &edits, batch)?;
+        add_edits(store, &edits, batch)?;
         Ok(edits.len() == REWRITES_MAX)
     }
 
@@ -123,7 +124,7 @@ impl Flusher {
         if purge.bytes_left > 0 {
             let edits = store.blocks.write().rewrite(purge.from..purge.last + 1, PURGED_BLOCKS_MAX);
             purge.from = 1 + edits.last().map_or(purge.last, |edit| edit.remaining.last);
-            purge.bytes_left = purge.bytes_left.saturating_sub(add_edits(&*store.tables, &edits, batch)?);
+            purge.bytes_left = purge.bytes_left.saturating_sub(add_edits(store, &edits, batch)?);
         }
         let is_complete = !store.blocks.read().has_dropped(purge.from..purge.last + 1);
         if is_complete || purge.bytes_left == 0 {
@@ -171,26 +172,23 @@ fn add_changes(store: &Store, write: &mut QueuedWrite, batch: &mut TableBatch) -
     for change in in_tables.iter().filter(|change| change.footprint.has_long_value()) {
         batch.delete(VALUES, number_key(change.number));
     }
-    add_edits(&*store.tables, &edits, batch).map(drop)
+    add_edits(store, &edits, batch).map(drop)
 }
 
-/// Adds the edits to the batch. Returns the size of the rewritten blocks.
-fn add_edits(tables: &dyn Tables, edits: &[BlockEdit], batch: &mut TableBatch) -> Result<u64, KvError> {
+/// Adds edits that the directory already reflects to the batch. Returns the size of the rewritten blocks.
+fn add_edits(store: &Store, edits: &[BlockEdit], batch: &mut TableBatch) -> Result<u64, KvError> {
+    let with_marks = edits.iter().filter(|edit| edit.was_marked || !edit.is_rewrite);
+    for page in with_marks.map(|edit| Page::of(edit.remaining.last)).collect::<BTreeSet<_>>() {
+        page.write(store.blocks.read().marks_in(page), batch);
+    }
     let mut bytes = 0;
-    for &BlockEdit { remaining, is_rewrite, is_marked } in edits {
+    for &BlockEdit { remaining, .. } in edits.iter().filter(|edit| edit.is_rewrite) {
         let key = Bytes::from(number_key(remaining.last));
-        if !is_rewrite {
-            batch.put(REMAINING, key, remaining.bits.to_le_bytes().to_vec());
-            continue;
-        }
-        if is_marked {
-            batch.delete(REMAINING, key.clone());
-        }
         if remaining.bits == 0 {
             batch.delete(CHANGES, key);
             continue;
         }
-        let stored = tables.get(CHANGES, &key).map_err(KvError::Tables)?;
+        let stored = store.tables.get(CHANGES, &key).map_err(KvError::Tables)?;
         let stored = stored.ok_or_else(|| block::damaged(remaining.last, ReadError::Removed))?;
         let rewritten = Block::parse(remaining.last, &stored)?.retain(remaining)?;
         bytes += rewritten.len() as u64;
