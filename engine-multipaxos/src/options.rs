@@ -1,6 +1,7 @@
 //! The options of Multi-Paxos. Each optimisation can be switched off, to compare the engine with "Paxos Made Simple".
 
 use consensus_api::{EngineOption, EngineOptions, OptionKind};
+use engine_core::{CHECK_QUORUM, PRE_VOTE};
 
 /// The number of slots between a change of voters and its effect (Lamport's α). The default covers a round trip across
 /// an ocean at 40,000 entries per second, and equals the default limit of uncommitted entries, which Raft has too.
@@ -59,6 +60,8 @@ pub(crate) const ALL: &[EngineOption] = &[
     REPROPOSAL_SLICE,
     IMMEDIATE_CHANGES,
     PIPELINED_CHANGES,
+    PRE_VOTE,
+    CHECK_QUORUM,
 ];
 
 /// The values of the options at this node.

@@ -1,6 +1,7 @@
 //! The options of Raft. With every optimisation off, the engine replicates as the thesis describes.
 
 use consensus_api::{EngineOption, EngineOptions};
+use engine_core::{CHECK_QUORUM, PRE_VOTE};
 
 /// Lets a follower keep appends that arrive out of order. Without this option the follower rejects them, and the leader
 /// sends everything after the gap again (thesis §10.2.2).
@@ -16,7 +17,7 @@ pub const OPTIMISTIC_APPENDS: EngineOption = EngineOption::optimisation(
     "A new leader sends entries without waiting for the reply to its first append.",
 );
 
-pub(crate) const ALL: &[EngineOption] = &[EARLY_APPENDS, OPTIMISTIC_APPENDS];
+pub(crate) const ALL: &[EngineOption] = &[EARLY_APPENDS, OPTIMISTIC_APPENDS, PRE_VOTE, CHECK_QUORUM];
 
 /// The values of the options at this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -15,10 +15,31 @@
 
 use std::time::Duration;
 
-use consensus_api::{EngineConfig, MonoTime, NodeId};
+use consensus_api::{EngineConfig, EngineOption, EngineOptions, MonoTime, NodeId, OptionValue, Timing};
 
 use crate::detector::FailureDetector;
 use crate::lease::LeaseGrant;
+
+/// Overrides [`Timing::pre_vote`]. A protocol with elections lists it among its options.
+pub const PRE_VOTE: EngineOption = EngineOption::optimisation(
+    "pre-vote",
+    "A node campaigns only if a quorum would vote for it, so that it does not disturb a working leader.",
+);
+
+/// Overrides [`Timing::check_quorum`]. A protocol with elections lists it among its options.
+pub const CHECK_QUORUM: EngineOption = EngineOption::optimisation(
+    "check-quorum",
+    "A leader without a quorum steps down, and a voter that hears a leader votes for no other node.",
+);
+
+/// Returns `timing`, overridden by the options that are set.
+pub(crate) fn timing_with(timing: Timing, options: &EngineOptions) -> Timing {
+    let is_on = |option, otherwise| options.given(option).map_or(otherwise, |value| value == OptionValue::Bool(true));
+    timing.with(|timing| {
+        timing.pre_vote = is_on(&PRE_VOTE, timing.pre_vote);
+        timing.check_quorum = is_on(&CHECK_QUORUM, timing.check_quorum);
+    })
+}
 
 /// A node's election timer, its lease grant and the state of its disk.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -38,7 +38,7 @@ pub mod sequential_log;
 pub mod switchable;
 pub mod variation;
 
-pub use election_guard::ElectionGuard;
+pub use election_guard::{CHECK_QUORUM, ElectionGuard, PRE_VOTE};
 pub use protocol_engine::{EngineMessage, ProtocolEngine, SLOW_DISK_HANDOVER};
 pub use switchable::Switchable;
 pub use variation::{Variation, Varied};

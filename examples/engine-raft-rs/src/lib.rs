@@ -64,7 +64,11 @@ pub struct RaftRsProtocol {
 impl Protocol for RaftRsProtocol {
     type Message = Message;
 
-    const ENGINES: &'static [EngineInfo] = &[EngineInfo { has_terms: true, ..EngineInfo::new("raft-rs") }];
+    const ENGINES: &'static [EngineInfo] = &[EngineInfo {
+        has_terms: true,
+        options: &[engine_core::PRE_VOTE, engine_core::CHECK_QUORUM],
+        ..EngineInfo::new("raft-rs")
+    }];
 
     fn recover(config: EngineConfig, recovered: Recovered, now: MonoTime) -> Result<Self, EngineError> {
         let mut protocol = RaftRsProtocol {

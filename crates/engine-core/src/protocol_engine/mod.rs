@@ -31,6 +31,7 @@ use self::leadership::{CommitWait, Placement, QuorumProbe, Transfers};
 use self::reads::ReadBatches;
 use crate::apply_queue::ApplyQueue;
 use crate::detector::DiskActivity;
+use crate::election_guard::timing_with;
 use crate::forwarding::{AdminRequest, ForwardQueue, Forwarded, RequestDedup};
 use crate::log_ticker::{LogTicker, OwnStamps};
 use crate::probe::{Probe, Reports};
@@ -96,7 +97,8 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
     const ENGINES: EngineSet = EngineSet::new(P::ENGINES).with_shared_options(SHARED_OPTIONS);
 
     fn recover(config: EngineConfig, recovered: Recovered, now: MonoTime) -> Result<Self, EngineError> {
-        let config = EngineConfig { limits: consensus_api::limits_with(config.limits, &config.options), ..config };
+        let limits = consensus_api::limits_with(config.limits, &config.options);
+        let config = EngineConfig { limits, timing: timing_with(config.timing, &config.options), ..config };
         let (applied, compacted, log) = (recovered.applied.index, recovered.base.index, &recovered.log);
         if !Self::ENGINES.can_switch() && (recovered.membership.era > Era::FIRST || !log.stop_signs.is_empty()) {
             return Err(EngineError::Switched);
