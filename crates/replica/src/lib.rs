@@ -59,6 +59,7 @@ mod counters;
 mod digest_worker;
 mod driver;
 mod early_reply;
+mod erased;
 mod error;
 mod factory;
 mod handle;
@@ -121,6 +122,8 @@ pub use snapshots::{NoSnapshots, NoSnapshotsError, SnapshotSettings};
 pub use watchdog::ITERATIONS;
 
 // The simulator runs these parts of the driver in virtual time.
+#[doc(hidden)]
+pub use erased::ErasedEngine;
 #[doc(hidden)]
 pub use recovery::recover;
 #[doc(hidden)]

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use consensus_api::{
-    AppliedMembership, Engine, EngineConfig, EngineError, LogId, LogStore, Membership, MonoTime, Recovered,
+    AppliedMembership, Engine, EngineConfig, EngineError, EngineSet, LogId, LogStore, Membership, MonoTime, Recovered,
     StateMachine, WriteQuorum,
 };
 
@@ -48,7 +48,21 @@ pub(crate) fn recover_with_indexes<E: Engine, L: LogStore + ?Sized, S: StateMach
     installed: Option<LogId>,
     now: MonoTime,
 ) -> Result<(Core<E>, StoredIndexes), ReplicaError> {
-    let first = config.order(E::ENGINES).first();
+    let (recovered, stored) = read_stores(&config, E::ENGINES, founders, log, machine, installed)?;
+    let applied = recovered.applied.index;
+    Ok((Core::new(E::recover(config, recovered, now)?, applied), stored))
+}
+
+/// Returns what an engine of this set recovers from, and the indexes that the log holds.
+pub(crate) fn read_stores<L: LogStore + ?Sized, S: StateMachine + ?Sized>(
+    config: &EngineConfig,
+    engines: EngineSet,
+    founders: Membership,
+    log: &L,
+    machine: &S,
+    installed: Option<LogId>,
+) -> Result<(Recovered, StoredIndexes), ReplicaError> {
+    let first = config.order(engines).first();
     if config.write_quorum != WriteQuorum::Majority && !first.has_flexible_quorums {
         return Err(EngineError::WriteQuorum { engine: first.name, found: config.write_quorum }.into());
     }
@@ -75,17 +89,13 @@ pub(crate) fn recover_with_indexes<E: Engine, L: LogStore + ?Sized, S: StateMach
         }
     }
     let stored = StoredIndexes::new(log.base().index, recovered.ballots.clone());
-    let engine = E::recover(
-        config,
-        Recovered {
-            base: log.base(),
-            applied: applied.position,
-            log_time: applied.log_time,
-            membership: applied.membership.unwrap_or_else(|| AppliedMembership::initial(Arc::new(founders))),
-            duplicates: applied.duplicates,
-            log: recovered,
-        },
-        now,
-    )?;
-    Ok((Core::new(engine, at), stored))
+    let recovered = Recovered {
+        base: log.base(),
+        applied: applied.position,
+        log_time: applied.log_time,
+        membership: applied.membership.unwrap_or_else(|| AppliedMembership::initial(Arc::new(founders))),
+        duplicates: applied.duplicates,
+        log: recovered,
+    };
+    Ok((recovered, stored))
 }
