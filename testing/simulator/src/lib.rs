@@ -13,7 +13,7 @@
 //!   diagram                     pages with message diagrams
 //!   schedule, script, model     random runs, golden scripts, model checking
 //!   clients                     the workload and the operator
-//!   world                       the nodes in virtual time, and the injection of faults
+//!   world                       the nodes in virtual time, the injection of faults, and the costs for experiments
 //!   recording                   a window of a run, as plain data
 //!   transcript, trace           the events of a run
 //!   checks, faults              the invariants; profiles and fault plans

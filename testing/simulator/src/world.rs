@@ -22,6 +22,7 @@ mod fast_path;
 mod fault_injector;
 mod faults;
 pub(crate) mod health;
+pub mod measured;
 mod node;
 mod recorder;
 pub(crate) mod request_log;
@@ -47,6 +48,7 @@ pub use self::cpu::CpuCost;
 use self::event_queue::{EventQueue, QueueKey, Scope, Task};
 use self::fault_injector::ActiveFaults;
 pub use self::faults::{PacketFilter, Survivors};
+use self::measured::Measured;
 use self::node::{Process, SimulatedNode, first_store};
 use self::request_log::RequestLog;
 pub(crate) use self::responses::Api;
@@ -182,6 +184,7 @@ pub struct World<P: Protocol> {
     /// The number of chosen membership changes that have been traced.
     pub(crate) memberships_traced: usize,
     pub(crate) responses: Option<Vec<Response>>,
+    measured: Measured<P::Message>,
     events_this_instant: u32,
 }
 
@@ -200,6 +203,10 @@ impl<P: Protocol> World<P> {
     /// Starts all nodes with empty disks.
     #[inline(never)]
     pub fn new(config: WorldConfig) -> Result<World<P>, Violation> {
+        World::with(config, Measured::new(measured::Costs::default(), Vec::new()))
+    }
+
+    fn with(config: WorldConfig, measured: Measured<P::Message>) -> Result<World<P>, Violation> {
         let mut random = SeededRandom::new(config.seed);
         let ids: Vec<NodeId> = (1..=config.all_nodes()).map(NodeId).collect();
         let nodes = ids.iter().map(|id| (*id, SimulatedNode::new(*id, draw_clock(&config, &mut random))));
@@ -218,6 +225,7 @@ impl<P: Protocol> World<P> {
             pending_reads: BTreeMap::new(),
             request_log: RequestLog::default(),
             responses: None,
+            measured,
             events_this_instant: 0,
             random,
             config,
@@ -237,23 +245,34 @@ impl<P: Protocol> World<P> {
     pub(crate) fn start(&mut self, id: NodeId) -> Result<(), Violation> {
         let founders = self.config.founders();
         let store = self.store(id);
+        let settings = self.measured.settings(id);
         let config = EngineConfig {
             node: id,
             store,
             boot: 0,
             seed: self.random.next_u64(),
-            timing: self.config.timing.clone(),
+            timing: settings.map_or(&self.config.timing, |it| &it.timing).clone(),
             limits: self.config.limits.clone(),
-            write_quorum: self.config.write_quorum,
-            options: self.config.options.clone(),
+            write_quorum: settings.map_or(self.config.write_quorum, |it| it.write_quorum),
+            options: settings.map_or(&self.config.options, |it| &it.options).clone(),
             first_engine: None,
         };
         let now = self.now;
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
-        if let Err(error) = node.start(config, founders, &self.config, now) {
+        if let Err(error) = node.start(settings.map(|it| it.engine), config, founders, &self.config, now) {
             return self.handle_failed_start(id, &error);
         }
         self.atlas.mark_up(id);
+        if !P::IS_MEASURED {
+            self.check_start(id)?;
+        }
+        // The last process may have crashed between a snapshot and the trim.
+        self.plan_trim(id)?;
+        self.update_tick_interval(id);
+        self.dispatch(id)
+    }
+
+    fn check_start(&mut self, id: NodeId) -> Result<(), Violation> {
         if let Some((node, applied)) = self.nodes.get(&id).zip(self.applied(id)) {
             self.checks.log_recovered((id, &node.disk), applied);
         }
@@ -265,11 +284,7 @@ impl<P: Protocol> World<P> {
             let state = state.map_err(|error| Violation::engine(id, error))?;
             self.checks.membership_recovered((id, &node.disk), &state)?;
         }
-        self.compare_store(id)?;
-        // The last process may have crashed between a snapshot and the trim.
-        self.plan_trim(id)?;
-        self.update_tick_interval(id);
-        self.dispatch(id)
+        self.compare_store(id)
     }
 
     pub fn now(&self) -> MonoTime {
@@ -351,10 +366,14 @@ impl<P: Protocol> World<P> {
     }
 
     pub(crate) fn process_mut(&mut self, node: NodeId) -> Option<&mut Process<P>> {
+        self.touch(node);
         self.nodes.get_mut(&node)?.process.as_mut()
     }
 
     pub(crate) fn record(&mut self, event: Event<P::Message>) {
+        if P::IS_MEASURED {
+            return;
+        }
         self.record_event(&event);
         self.request_log.observe(self.now, &event, &mut self.checks.exemptions);
         self.trace.record(self.now, event);
@@ -428,7 +447,10 @@ impl<P: Protocol> World<P> {
     fn run_next(&mut self, until: MonoTime, scope: Scope) -> Result<bool, Violation> {
         let task = self.queue.first(scope);
         let due = |node: &SimulatedNode<P>| node.wakes_at().into_iter().chain(node.next_transfer()).min();
-        let timer = self.nodes.values().filter_map(|node| Some((due(node)?.max(self.now), node.id))).min();
+        let timer = match P::IS_MEASURED {
+            true => self.first_timer(),
+            false => self.nodes.values().filter_map(|node| Some((due(node)?.max(self.now), node.id))).min(),
+        };
         match (task, timer) {
             (Some(key), timer) if key.0 <= until && timer.is_none_or(|(due, _)| key.0 <= due) => {
                 self.perform(key)?;
@@ -454,7 +476,7 @@ impl<P: Protocol> World<P> {
         self.advance_to(key.0);
         let Some(task) = self.queue.take(key) else { return Ok(()) };
         self.count_event(task.node())?;
-        if let Some(process) = self.process_mut(task.node())
+        if let Some(process) = self.nodes.get_mut(&task.node()).and_then(|node| node.process.as_mut())
             && process.paused
         {
             process.held.push(task);
@@ -547,7 +569,7 @@ impl<P: Protocol> World<P> {
     }
 
     fn issue_request(&mut self, id: NodeId, command: Option<Bytes>) -> Option<RequestId> {
-        let request = IssuedRequest { committed: self.last_committed(), command };
+        let request = IssuedRequest { committed: self.last_committed(), command: command.filter(|_| !P::IS_MEASURED) };
         self.process_mut(id).filter(|process| !process.paused).map(|process| process.next_request(id, request))
     }
 }

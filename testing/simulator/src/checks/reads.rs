@@ -15,7 +15,7 @@ pub(crate) struct Reads {
 
 impl Reads {
     /// Records that a client knows that everything up to `index` is applied.
-    pub(super) fn visible(&mut self, index: LogIndex) {
+    pub(crate) fn visible(&mut self, index: LogIndex) {
         self.visible = self.visible.max(index);
     }
 

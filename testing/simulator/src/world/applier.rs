@@ -50,8 +50,12 @@ impl<P: Protocol> World<P> {
         self.check_decisions(id)?;
         let Some(node) = self.nodes.get(&id) else { return Ok(false) };
         let entries: Vec<SharedEntry> = records.iter().cloned().flat_map(Record::into_entries).collect();
-        self.checks.committed((id, &node.disk), &entries, &disks(&self.nodes))?;
-        self.record(Event::Committed(id, entries.clone()));
+        if P::IS_MEASURED {
+            self.checks.agree(id, &entries)?;
+        } else {
+            self.checks.committed((id, &node.disk), &entries, &disks(&self.nodes))?;
+            self.record(Event::Committed(id, entries.clone()));
+        }
         let Some(process) = self.process_mut(id) else { return Ok(false) };
         process.snapshots.policy.count(&records);
         let epoch = process.snapshots.installations.epoch();
@@ -73,7 +77,7 @@ impl<P: Protocol> World<P> {
     }
 
     fn schedule_apply(&mut self, id: NodeId) {
-        let due = self.now + self.work_delay(id);
+        let due = if P::IS_MEASURED { self.applier_free_at(id) } else { self.now + self.work_delay(id) };
         if let Some(node) = self.nodes.get(&id) {
             self.queue.schedule(due, Task::Apply { node: id, boot: node.boot });
         }
@@ -103,7 +107,12 @@ impl<P: Protocol> World<P> {
         {
             return self.disk_failed(id, error);
         }
+        let revision = |world: &World<P>| world.process(id).map_or(0, |process| process.machine.revision());
+        let before = revision(self);
         let replies = self.apply_batches(id, &entries)?;
+        if P::IS_MEASURED {
+            self.spend_on_changes(id, revision(self) - before);
+        }
         let Some(through) = self.finish_batch(id, &entries, replies)? else { return Ok(()) };
         let Some(process) = self.process_mut(id) else { return Ok(()) };
         process.snapshots.installations.applied(through);
@@ -120,23 +129,36 @@ impl<P: Protocol> World<P> {
         replies: Vec<Bytes>,
     ) -> Result<Option<LogIndex>, Violation> {
         let Some(through) = entries.last().map(|entry| entry.index) else { return Ok(None) };
+        if !P::IS_MEASURED {
+            self.check_batch(id, entries, &replies, through)?;
+        }
+        self.record(Event::Applied(id, through));
+        let has_crashed = self.reach(id, CrashPoint::AfterApply)? || self.respond_to_clients(id, entries, replies)?;
+        Ok((!has_crashed).then_some(through))
+    }
+
+    fn check_batch(
+        &mut self,
+        id: NodeId,
+        entries: &[SharedEntry],
+        replies: &[Bytes],
+        through: LogIndex,
+    ) -> Result<(), Violation> {
         self.step_table_writer(id, through)?;
         self.checks.applied(id, entries)?;
-        self.request_log.applied(entries, &replies);
-        self.check_members(id, entries, &replies)?;
-        for news in self.checks.replied(id, entries, &replies)? {
+        self.request_log.applied(entries, replies);
+        self.check_members(id, entries, replies)?;
+        for news in self.checks.replied(id, entries, replies)? {
             self.record(Event::Session(id, news));
         }
-        for news in self.checks.executed(id, entries, &replies)? {
+        for news in self.checks.executed(id, entries, replies)? {
             self.record(Event::Store(id, news));
         }
         self.compare_store(id)?;
         if through.0.is_multiple_of(DIGEST_EVERY) {
             self.compare_digest(id)?;
         }
-        self.record(Event::Applied(id, through));
-        let has_crashed = self.reach(id, CrashPoint::AfterApply)? || self.respond_to_clients(id, entries, replies)?;
-        Ok((!has_crashed).then_some(through))
+        Ok(())
     }
 
     /// Takes up to two steps in place of the table writer's thread. A batch needs two steps, so entries are also applied
@@ -189,8 +211,12 @@ impl<P: Protocol> World<P> {
             if let Some(request) = entry.payload.request_id()
                 && let Some(process) = self.process(id).filter(|it| (request.origin, request.boot) == (id, it.boot_id))
             {
-                self.checks.completed(id, process.request(request.sequence), entry)?;
-                self.checks.acknowledged(request, entry.index)?;
+                if P::IS_MEASURED {
+                    self.checks.reads.visible(entry.index);
+                } else {
+                    self.checks.completed(id, process.request(request.sequence), entry)?;
+                    self.checks.acknowledged(request, entry.index)?;
+                }
                 if self.pending_reads.contains_key(&request) {
                     self.serve_read_at(id, request, through)?;
                 } else {

@@ -40,6 +40,9 @@ pub(crate) struct Busy<M> {
 impl<P: Protocol> World<P> {
     /// Keeps a node busy for the CPU time of this write.
     pub(crate) fn charge_cpu(&mut self, id: NodeId, write: &Write) {
+        if P::IS_MEASURED {
+            return self.spend_on_write(id, write);
+        }
         let bytes: usize = write.entries.iter().map(|entry| entry.payload_bytes()).sum();
         let cost = self.config.cpu.of(records(&write.entries).count() as u64, bytes as u64);
         let until = self.step_ends_at(id) + cost;
@@ -56,12 +59,18 @@ impl<P: Protocol> World<P> {
 
     /// Returns the time at which the effects of a node's current step leave the node.
     pub(crate) fn step_ends_at(&self, id: NodeId) -> MonoTime {
+        if P::IS_MEASURED {
+            return self.engine_free_at(id);
+        }
         let busy = self.process(id).and_then(|process| process.busy.as_ref());
         busy.map_or(self.now, |busy| busy.until.max(self.now))
     }
 
     /// Holds an event of a busy node. Returns the task if it can run now.
     pub(crate) fn hold_while_busy(&mut self, task: Task<P::Message>) -> Option<Task<P::Message>> {
+        if P::IS_MEASURED {
+            return self.wait_for_engine(task);
+        }
         match self.process_mut(task.node()).and_then(|process| process.busy.as_mut()) {
             Some(busy) if !matches!(task, Task::CpuFree { .. }) => {
                 busy.waiting.push(task);
@@ -73,6 +82,9 @@ impl<P: Protocol> World<P> {
 
     /// Ends a step. Like the driver, the node then handles all waiting events before it checks its timer.
     pub(crate) fn free_cpu(&mut self, id: NodeId, boot: u64) -> Result<(), Violation> {
+        if P::IS_MEASURED {
+            return self.run_batch(id);
+        }
         let until = self.step_ends_at(id);
         if until > self.now {
             self.queue.schedule(until, Task::CpuFree { node: id, boot });

@@ -46,6 +46,9 @@ impl<P: Protocol> World<P> {
     }
 
     pub(crate) fn dispatch_soon(&mut self, id: NodeId, boot: u64) -> Result<(), Violation> {
+        if P::IS_MEASURED {
+            return if self.is_batching(id) { Ok(()) } else { self.dispatch(id) };
+        }
         if self.random.below(1000) >= self.config.batching_permille {
             return self.dispatch(id);
         }
@@ -63,6 +66,7 @@ impl<P: Protocol> World<P> {
 
     /// As [`World::step`], without a trace event.
     pub(crate) fn step_untraced(&mut self, id: NodeId, input: Input<P::Message>) -> Option<u64> {
+        self.touch(id);
         let node = self.nodes.get_mut(&id)?;
         let local = node.local(self.now);
         let process = node.process.as_mut().filter(|process| !process.paused)?;
@@ -97,11 +101,14 @@ impl<P: Protocol> World<P> {
                 break;
             }
         }
+        if P::IS_MEASURED {
+            self.spend_deferred(id);
+        }
         Ok(())
     }
 
     fn check_status(&mut self, id: NodeId) -> Result<(), Violation> {
-        let Some(process) = self.process(id) else { return Ok(()) };
+        let Some(process) = self.process(id).filter(|_| !P::IS_MEASURED) else { return Ok(()) };
         let status = process.core.engine().status();
         if process.reported != (status.role, status.leader) {
             let details = format!("is {:?} with leader {:?}, but has not reported it", status.role, status.leader);
@@ -136,6 +143,16 @@ impl<P: Protocol> World<P> {
 
     fn send(&mut self, from: NodeId, outgoing: Outgoing<P::Message>) -> Result<(), Violation> {
         let Outgoing { to, lane, message, .. } = outgoing;
+        if P::IS_MEASURED {
+            let (bytes, stores) = (codec::encoded_bytes(&message).unwrap_or(0), self.stores(from, to));
+            self.transmit(
+                from,
+                lane,
+                bytes,
+                Task::Deliver(Packet { from, to, lane, stores, message: Arc::new(message) }),
+            );
+            return Ok(());
+        }
         if let Some((node, status)) = self.nodes.get(&from).and_then(|node| Some((node, node.status()?))) {
             let (claims, carried) = (P::claims(&message), P::carried_entries(&message));
             self.checks.sent((from, &node.disk), status.commit_index, &claims, carried.as_ref())?;
@@ -183,6 +200,9 @@ impl<P: Protocol> World<P> {
 
     pub(crate) fn deliver(&mut self, packet: Packet<P::Message>) -> Result<(), Violation> {
         let Packet { from, to, lane, stores, .. } = packet;
+        if P::IS_MEASURED {
+            return self.deliver_measured(packet);
+        }
         if self.network.is_clogged(from, to) {
             self.queue.hold((from, to), Task::Deliver(packet));
             return Ok(());
@@ -198,6 +218,14 @@ impl<P: Protocol> World<P> {
             process.messages_received += 1;
         }
         self.input(to, Event::Received(packet), Input::Message { from, message })
+    }
+
+    fn deliver_measured(&mut self, packet: Packet<P::Message>) -> Result<(), Violation> {
+        let (from, to, bytes) = (packet.from, packet.to, codec::encoded_bytes(&*packet.message).unwrap_or(0));
+        let Some(Task::Deliver(packet)) = self.receive(from, bytes, Task::Deliver(packet)) else { return Ok(()) };
+        let input = Input::Message { from, message: Arc::unwrap_or_clone(packet.message) };
+        let boot = self.is_connected(from, to).then(|| self.step_untraced(to, input)).flatten();
+        boot.map_or(Ok(()), |boot| self.dispatch_soon(to, boot))
     }
 
     pub(crate) fn drop_reason(&self, (from, to): (NodeId, NodeId), stores: (StoreId, StoreId)) -> Option<DropReason> {
@@ -216,10 +244,12 @@ impl<P: Protocol> World<P> {
     }
 
     fn begin_write(&mut self, id: NodeId, write: Write) -> Result<(), Violation> {
-        self.record(Event::Wrote(id, write.clone()));
         self.charge_cpu(id, &write);
-        self.checks.write_issued(self.identity(id), &write, &disks(&self.nodes))?;
-        self.check_decisions(id)?;
+        if !P::IS_MEASURED {
+            self.record(Event::Wrote(id, write.clone()));
+            self.checks.write_issued(self.identity(id), &write, &disks(&self.nodes))?;
+            self.check_decisions(id)?;
+        }
         if let Some(process) = self.process_mut(id) {
             process.queue(write);
         }
@@ -238,7 +268,10 @@ impl<P: Protocol> World<P> {
         let waits = !process.writes.is_empty() || !process.trims.is_empty();
         if process.syncing.is_none() && waits {
             process.syncing = Some(process.writes.len());
-            self.queue.schedule(due, Task::Sync { node: id, boot });
+            match P::IS_MEASURED {
+                true => self.schedule_sync(id),
+                false => self.queue.schedule(due, Task::Sync { node: id, boot }),
+            }
         }
     }
 
@@ -286,6 +319,10 @@ impl<P: Protocol> World<P> {
     }
 
     pub(crate) fn check_written(&mut self, id: NodeId, writes: &[Write]) -> Result<(), Violation> {
+        if P::IS_MEASURED {
+            self.count_sync(id, writes);
+            return Ok(());
+        }
         self.checks.written(self.identity(id), writes, &disks(&self.nodes))
     }
 
@@ -312,7 +349,7 @@ impl<P: Protocol> World<P> {
 
     /// Compares the digest of a node's tables with those of other nodes at the same index.
     pub fn compare_digest(&mut self, id: NodeId) -> Result<(), Violation> {
-        let Some(process) = self.process_mut(id) else { return Ok(()) };
+        let Some(process) = self.process_mut(id).filter(|_| !P::IS_MEASURED) else { return Ok(()) };
         let (index, digest) = process.digest().map_err(|error| Violation::engine(id, error))?;
         // The digest covers the items through an in-memory hash. Compare that hash with the tables.
         if let Some(node) = self.nodes.get(&id) {
@@ -351,9 +388,12 @@ impl<P: Protocol> ActionHandler<P::Message> for NodeActionHandler<'_, P> {
 
     fn change_role(&mut self, change: RoleChange) -> Result<(), Stop> {
         if let Some(process) = self.world.process_mut(self.id) {
-            let (_, leader) = std::mem::replace(&mut process.reported, (change.role, change.leader));
+            let (role, leader) = std::mem::replace(&mut process.reported, (change.role, change.leader));
             if let Some(lost) = leader.filter(|leader| change.leader != Some(*leader)) {
                 process.snapshots.manager.on_leader_lost(lost);
+            }
+            if P::IS_MEASURED {
+                self.world.measured.count_role(self.id, role, change);
             }
         }
         self.world.record(Event::Role(self.id, change));

@@ -129,6 +129,11 @@ impl<M> EventQueue<M> {
         }
     }
 
+    /// Loses all packets that a link held.
+    pub(crate) fn discard(&mut self, from: NodeId, to: NodeId) {
+        self.held.remove(&(from, to));
+    }
+
     pub(crate) fn release_all(&mut self, now: MonoTime) {
         while let Some(((from, to), _)) = self.held.first_key_value() {
             let (from, to) = (*from, *to);

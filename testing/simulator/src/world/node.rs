@@ -11,6 +11,7 @@ use consensus_api::{
 };
 use kv_machine::{Item, KvError, KvMachine, read_applied, schema};
 use memory::{MemorySnapshots, MemoryTables};
+use replica::EngineFactory;
 use replica::core::Core;
 
 use crate::checks::{Identity, IssuedRequest};
@@ -209,6 +210,7 @@ impl<P: Protocol> SimulatedNode<P> {
 
     pub(crate) fn start(
         &mut self,
+        factory: Option<EngineFactory>,
         mut config: EngineConfig,
         founders: Membership,
         world: &WorldConfig,
@@ -228,15 +230,17 @@ impl<P: Protocol> SimulatedNode<P> {
         machine.limit_change_log(world.history_bytes);
         let [unwritten_bytes_max, recent_bytes_max, queued_bytes_max] =
             if world.tables_lag { memory_of(config.seed) } else { [0; 3] };
-        machine.limit_queued_writes(queued_bytes_max);
-        machine.limit_unwritten_changes(unwritten_bytes_max);
-        machine.limit_recent_changes(recent_bytes_max);
+        if !P::IS_MEASURED {
+            machine.limit_queued_writes(queued_bytes_max);
+            machine.limit_unwritten_changes(unwritten_bytes_max);
+            machine.limit_recent_changes(recent_bytes_max);
+        }
         if machine.applied().map_err(replica::ReplicaError::Machine)?.position.index == LogIndex::ZERO {
             // As in the service: the tables, and so every snapshot, hold the membership from the first start on.
             machine.bootstrap(Arc::new(founders.clone())).map_err(failed)?;
         }
         let installed = self.snapshots.installed().map_err(|error| replica::ReplicaError::Snapshots(error.into()))?;
-        let core = replica::recover::<P, _, _>(config, founders, &self.disk, &machine, installed, self.local(now))?;
+        let core = P::recover_core(factory, (config, founders), (&self.disk, &machine, installed), self.local(now))?;
         let (status, applied) = (core.engine().status(), core.applied());
         self.process = Some(Process {
             core,
@@ -327,7 +331,11 @@ impl<P: Protocol> Process<P> {
             self.machine.apply_noops(run)?;
             return Ok(vec![Bytes::new(); entries.len()]);
         }
-        let replies = self.machine.apply(entries)?;
+        let mut replies = self.machine.apply(entries)?;
+        // The machine returns early after many megabytes.
+        while (1..entries.len()).contains(&replies.len()) && P::IS_MEASURED {
+            replies.extend(self.machine.apply(&entries[replies.len()..])?);
+        }
         assert_eq!(entries.len(), replies.len(), "the state machine must give one reply for each entry");
         Ok(replies)
     }

@@ -50,7 +50,9 @@ impl<P: Protocol> World<P> {
         let state = process.machine.reload();
         let state = state.map_err(|error| Violation::engine(id, error))?;
         process.epoch += 1;
-        self.checks.installed(id, manifest, &state)?;
+        if !P::IS_MEASURED {
+            self.checks.installed(id, manifest, &state)?;
+        }
         self.record(Event::SnapshotInstalled(id, state.position.index));
         self.compare_store(id)?;
         self.compare_digest(id)?;

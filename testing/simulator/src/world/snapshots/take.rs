@@ -51,10 +51,14 @@ impl<P: Protocol> World<P> {
             return Err(Violation::engine(id, error));
         }
         // Like a checkpoint, a snapshot flushes some of the tables' writes.
-        node.tables.persist(self.random.below(node.tables.unflushed() as u64 + 1) as usize);
+        let flushed = self.random.below(node.tables.unflushed() as u64 + 1) as usize;
+        node.tables.persist(if P::IS_MEASURED { usize::MAX } else { flushed });
         let taken = node.snapshots.take().ok();
         self.check_snapshot_space(id, before)?;
         if let Some(manifest) = &taken {
+            if P::IS_MEASURED {
+                self.measured.count_snapshot(id);
+            }
             // Records the digest, which an installation of this snapshot must match.
             self.compare_digest(id)?;
             self.record(Event::SnapshotTaken(id, manifest.position.index));
@@ -127,6 +131,9 @@ impl<P: Protocol> World<P> {
         let hard_state = node.disk.durable_hard_state();
         if let Err(error) = node.disk.trim(base) {
             return self.disk_failed(id, error);
+        }
+        if P::IS_MEASURED {
+            return self.input(id, Event::Trimmed(id, base.index), input);
         }
         let persisted = node.persisted();
         let trim =
