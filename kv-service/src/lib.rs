@@ -31,6 +31,7 @@ mod join;
 mod node;
 mod node_store;
 mod peers;
+mod replica_settings;
 mod restart;
 mod settings;
 mod snapshot_interval;
@@ -39,3 +40,4 @@ mod telemetry;
 mod users;
 
 pub use error::ServiceError;
+pub use replica_settings::ReplicaSettings;

@@ -30,6 +30,7 @@ mod report;
 mod stats;
 mod supervised;
 mod timeline;
+mod virtual_load;
 mod worker;
 mod workload;
 
@@ -59,6 +60,7 @@ use worker::{WorkerPool, rng};
 use workload::{Operation, Workload};
 
 pub use args::BenchArgs;
+pub use virtual_load::{Ending, LoadShape, Started, VirtualLoad};
 
 /// Seeds of random numbers that belong to no worker.
 const VALUES_RNG: u64 = u32::MAX as u64;

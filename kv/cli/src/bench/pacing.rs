@@ -69,7 +69,7 @@ impl Phases {
     }
 
     /// Returns whether an operation that starts now is measured, or `None` when the load is over.
-    fn admit(&self, now: Instant) -> Option<bool> {
+    pub(super) fn admit(&self, now: Instant) -> Option<bool> {
         if self.is_over(now) {
             return None;
         }
@@ -170,7 +170,7 @@ impl Schedule {
     }
 
     /// Returns when the next operation is due, counted from the start of the load.
-    fn next(&mut self) -> Duration {
+    pub(super) fn next(&mut self) -> Duration {
         let due_s = if self.position < self.ramp_up_operations() {
             (2.0 * self.position * self.ramp_up_s / self.rate_per_s).sqrt()
         } else {

@@ -104,7 +104,7 @@ impl Run<'_> {
     }
 
     /// Returns the report as JSON. The field names are part of the interface.
-    fn json(&self, all: &Latencies) -> Value {
+    pub(super) fn json(&self, all: &Latencies) -> Value {
         let Run { arguments, stats, .. } = self;
         let row = |latencies: &Latencies| row(latencies, self.seconds);
         let kinds: serde_json::Map<_, _> =

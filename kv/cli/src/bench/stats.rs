@@ -20,6 +20,7 @@ use hdrhistogram::serialization::interval_log::{IntervalLogWriterBuilder, Tag};
 
 use super::latencies::{Ended, Latencies, latencies, micros, quantile_us};
 use super::outcome::Failure;
+use super::pacing::Phases;
 use super::timeline::Timeline;
 use crate::error::CliError;
 
@@ -90,6 +91,23 @@ impl Stats {
             timeline,
             last_end: from,
             log,
+        }
+    }
+
+    /// Records an operation in the timeline if it has ended within the measured time, and in the latencies if it has
+    /// begun there.
+    pub(super) fn record_if_measured(
+        &mut self,
+        phases: &Phases,
+        is_measured: bool,
+        ended: Ended,
+        outcome: Result<(), Failure>,
+    ) {
+        if phases.covers_end(ended.at, is_measured) {
+            self.timeline.record(ended, outcome.is_ok());
+        }
+        if is_measured {
+            self.record(ended, outcome);
         }
     }
 

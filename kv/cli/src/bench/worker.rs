@@ -23,7 +23,7 @@ use super::workload::{Operation, Workload};
 use crate::error::CliError;
 
 /// A worker's pause after a failure, so that a cluster without a leader is not flooded.
-const PAUSE: Duration = Duration::from_millis(20);
+pub(super) const PAUSE: Duration = Duration::from_millis(20);
 /// The run ends if one worker fails so often before or after the load.
 const FAILURES_MAX: u32 = 100;
 
@@ -136,12 +136,9 @@ impl Worker<'_> {
                 let latency = free.saturating_duration_since(start.intended);
                 let service = free.saturating_duration_since(sent);
                 let ended = Ended { kind: operation.kind(), latency, service, at: free };
-                if pacer.phases.covers_end(free, start.is_measured) {
-                    stats.timeline.record(ended, !has_failed);
-                }
+                stats.record_if_measured(&pacer.phases, start.is_measured, ended, outcome);
                 if start.is_measured {
                     stats.lag_max = stats.lag_max.max(start.lag);
-                    stats.record(ended, outcome);
                 }
             }
             if has_failed {
