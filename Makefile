@@ -1,4 +1,4 @@
-# What a person types; `make help` lists it. Everything but the demo, the diagram and the package is built in the release profile,
+# What a person types; `make help` lists it. Everything but the demo, diagrams, simulations and the package is built in the release profile,
 # so that RocksDB is compiled once. CONTRIBUTING.md says how that differs from the profile `dist`.
 
 ENGINE ?= raft
@@ -27,7 +27,7 @@ QUICK ?=
 FILTER ?=
 BASELINE ?= raft
 
-# For `make compare`: plans, directories of plans or `all`; a file with hosts; the URL or file of other results to show beside the
+# For `make compare` and `make simulate`: plans, directories of plans or `all`; a file with hosts; the URL or file of other results to show beside the
 # new ones; and further flags of the program. docs/plans.md explains them.
 PLAN ?= benches/experiments/0-quick.toml
 HOSTS ?=
@@ -48,9 +48,9 @@ OTHER_FORMAT ?= cfc0396f
 # (there are none) this is the set of `make test`, which then compiles nothing again.
 BUILD = $(CARGO) build --release --workspace --examples
 
-# Without RocksDB and jemalloc. Both packages are selected for either program, so that their common dependencies get the same
+# Without RocksDB and jemalloc. All packages are selected for each program, so that their common dependencies get the same
 # features and are compiled once.
-BUILD_DEMO = $(CARGO) build --profile demo --no-default-features --package kv-service --package simulator
+BUILD_DEMO = $(CARGO) build --profile demo --no-default-features $(addprefix --package ,kv-service simulator kv-simulation compare)
 
 # cargo-nextest where it is installed.
 NEXTEST = $(shell $(CARGO) nextest --version 2>/dev/null)
@@ -77,7 +77,7 @@ PURE = $(addprefix quorate-,consensus-api engine-core engine-raft engine-multipa
 # The packages of the library.
 LIBRARY = quorate $(filter quorate-%,$(PURE)) quorate-storage-rocks quorate-transport-quic
 
-.PHONY: help demo diagram cluster test test-long check build lint advisories mutants bench compare compare-etcd site sim soak soak-long overload schemathesis switch deps
+.PHONY: help demo diagram cluster test test-long check build lint advisories mutants bench compare compare-etcd simulate fit site sim soak soak-long overload schemathesis switch deps
 
 help:
 	@echo "make demo [ENGINE=raft|paxos|quepaxa] [NODES=3]   a local cluster with its data in memory; a short build without RocksDB"
@@ -106,6 +106,8 @@ help:
 	@echo "make bench [QUICK=1] [FILTER=regex] [BASELINE=raft]   criterion benches of every engine, with a table of ratios"
 	@echo "make compare [PLAN=FILE|all] [HOSTS=FILE] [AGAINST=URL-or-FILE] [FLAGS=--fresh] [PROFILE=dist]   the engines side by side, with a report"
 	@echo "make compare-etcd [HOSTS=FILE]   fetch etcd 3.5, and compare the engines with it"
+	@echo "make simulate [PLAN=FILE|all] [AGAINST=URL-or-FILE] [FLAGS=--fresh] [PROFILE=release]   a plan in virtual time; needs no RocksDB"
+	@echo "make fit       measure the cost model of simulations on this machine"
 	@echo "make site      the full report of the published comparison in target/site, with every plot; measures nothing"
 
 deps:
@@ -226,6 +228,20 @@ compare: deps
 
 compare-etcd: PLAN = $(wildcard benches/experiments/*-etcd-*.toml)
 compare-etcd: compare
+
+# docs/simulation.md. The profile `release` takes longer to build, runs faster, and has the example engines.
+simulate: PROFILE = demo
+simulate: PLAN = benches/experiments/4-wide-area.toml
+simulate: SIMULATION = $(if $(filter demo,$(PROFILE)),kv-simulation,kv-engines)
+simulate:
+	$(if $(filter demo,$(PROFILE)),$(BUILD_DEMO),scripts/install-deps && $(CARGO) build --profile $(PROFILE) --workspace --examples) \
+		--bin $(SIMULATION) --bin compare
+	target/$(PROFILE)/compare --simulated --program target/$(PROFILE)/$(SIMULATION) \
+		$(addprefix --plan ,$(patsubst all,benches/simulations,$(PLAN))) $(AGAINST:%=--against '%') $(FLAGS)
+
+fit: deps
+	$(CARGO) build --profile $(PROFILE) --workspace --examples --bin kv-engines --bin compare
+	target/$(PROFILE)/compare --fit $(FLAGS)
 
 # Of these files, docs/comparison keeps only results.json, summary.md and the plots that a page shows.
 site:

@@ -78,6 +78,11 @@ impl Summary {
             Summary::Unrecovered { .. } => None,
         }
     }
+
+    /// Works like [`Summary::center`], but also returns the median of maxima of which a minority was cut off.
+    pub(crate) fn median(self) -> Option<f64> {
+        if let Summary::Unrecovered { median, .. } = self { median } else { self.center() }
+    }
 }
 
 impl Finding {
@@ -107,6 +112,7 @@ impl Experiment {
         let values = self.values(figure, of);
         match self.cut_off(figure, of) {
             0 if figure.is_maximum() => Spread::of(values).map(Summary::Maxima),
+            0 if figure.counts_rare_events() => Estimate::of_rates(&values).map(Summary::Mean),
             0 => Estimate::of(&values).map(Summary::Mean),
             _ if values.is_empty() => None,
             count => {
@@ -131,7 +137,11 @@ impl Experiment {
             return None;
         }
         let value = |round, series| find(round, series)?.figures.get(&figure);
-        let ratios = self.rounds.iter().filter_map(|round| Some(value(round, of)? / value(round, over)?));
+        let pairs = self.rounds.iter().filter_map(|round| Some((*value(round, of)?, *value(round, over)?)));
+        if figure.counts_rare_events() {
+            return Estimate::of_sums(&pairs.collect::<Vec<_>>());
+        }
+        let ratios = pairs.map(|(of, over)| of / over);
         Estimate::of(&ratios.map(|ratio| ratio.is_normal().then_some(ratio)).collect::<Option<Vec<_>>>()?)
     }
 

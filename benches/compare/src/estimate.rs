@@ -31,8 +31,26 @@ pub(crate) struct Estimate {
 impl Estimate {
     /// Computes an estimate from one non-negative value per round. The same values always give the same interval.
     pub(crate) fn of(values: &[f64]) -> Option<Estimate> {
+        Estimate::with_mean(values, values.iter().all(|value| *value > 0.0))
+    }
+
+    /// Works like [`Estimate::of`], but the mean is always arithmetic.
+    pub(crate) fn of_rates(values: &[f64]) -> Option<Estimate> {
+        Estimate::with_mean(values, false)
+    }
+
+    /// Returns the ratio of the sums of two paired lists, which may have zeros, or `None` if a sum is zero. The interval
+    /// is that of the first-order expansion of the ratio.
+    pub(crate) fn of_sums(pairs: &[(f64, f64)]) -> Option<Estimate> {
+        let [of, over] =
+            [|it: &(f64, f64)| it.0, |it: &(f64, f64)| it.1].map(|part| pairs.iter().map(part).sum::<f64>());
+        let (ratio, count) = (Some(of / over).filter(|ratio| ratio.is_normal())?, pairs.len() as f64);
+        let rounds = pairs.iter().map(|pair| ratio * (count * (pair.0 / of - pair.1 / over)).exp());
+        Estimate::of(&rounds.collect::<Vec<_>>())
+    }
+
+    fn with_mean(values: &[f64], is_geometric: bool) -> Option<Estimate> {
         let (first, rounds) = (*values.first()?, values.len());
-        let is_geometric = values.iter().all(|value| *value > 0.0);
         // Relative to the first value, so that equal values have exactly that mean.
         let scaled: Vec<f64> =
             values.iter().map(|value| if is_geometric { (value / first).ln() } else { *value }).collect();
@@ -119,6 +137,13 @@ mod tests {
     fn the_detectable_ratio_has_the_stated_power() {
         let estimate = Estimate::of(&[0.9, 1.0, 1.2, 1.1, 0.8]).unwrap();
         assert!((estimate.power(estimate.detectable().unwrap()).unwrap() - POWER).abs() < 0.001);
+    }
+
+    #[test]
+    fn rare_events_have_the_ratio_of_their_sums() {
+        let estimate = Estimate::of_sums(&[(0.0, 4.0), (3.0, 0.0), (1.0, 4.0)]).unwrap();
+        assert!((estimate.mean - 0.5).abs() < 1e-9 && estimate.interval.unwrap().1 > 1.0, "{estimate:?}");
+        assert_eq!(Estimate::of_rates(&[1.0, 9.0]).unwrap().mean, 5.0);
     }
 
     #[test]

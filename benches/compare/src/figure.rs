@@ -48,6 +48,10 @@ pub(crate) enum Figure {
     FailedOperations,
     BusyShare,
     Connections,
+    UnknownOperations,
+    SlowShare,
+    NewLeadersPerHour,
+    EngineBusyShare,
 }
 
 /// The values of a figure that are better.
@@ -87,9 +91,32 @@ impl Figure {
         matches!(self, Figure::MaxUs | Figure::PauseUs)
     }
 
+    /// Returns whether the figure counts rare events. Their rate is the arithmetic mean of the rounds.
+    pub(crate) fn counts_rare_events(self) -> bool {
+        matches!(self, Figure::SlowShare | Figure::NewLeadersPerHour)
+    }
+
     /// Returns whether the window, and not the subject, decides the figure in a round without recovery.
     pub(crate) fn needs_recovery(self) -> bool {
         matches!(self.unit(), Unit::Time | Unit::Rate) || matches!(self, Figure::Operations | Figure::FailedOperations)
+    }
+
+    /// Returns whether a simulation has the figure. It has no processes, and its disks and links carry no real bytes.
+    pub(crate) fn is_simulated(self) -> bool {
+        !matches!(
+            self,
+            Figure::WatchP50Us
+                | Figure::WatchP99Us
+                | Figure::CpuPerOperationUs
+                | Figure::LeaderCpuPerOperationUs
+                | Figure::BusiestThreadCpuPerOperationUs
+                | Figure::GeneratorCpuPerOperationUs
+                | Figure::DatagramBytes
+                | Figure::DiskBytesPerOperation
+                | Figure::DiskBytesPerBytePut
+                | Figure::MemoryBytes
+                | Figure::BusyShare
+        )
     }
 
     fn describe(self) -> (&'static str, Unit, Direction) {
@@ -132,6 +159,10 @@ impl Figure {
             Figure::FailedOperations => ("number of failed operations", Unit::Count, Lower),
             Figure::BusyShare => ("busy share of the CPUs", Unit::Count, Neither),
             Figure::Connections => ("number of connections", Unit::Count, Neither),
+            Figure::UnknownOperations => ("number of writes with an unknown outcome", Unit::Count, Lower),
+            Figure::SlowShare => ("share of operations above the latency bound", Unit::Share, Lower),
+            Figure::NewLeadersPerHour => ("number of new leaders per hour", Unit::Count, Lower),
+            Figure::EngineBusyShare => ("busy share of the leader's engine thread", Unit::Share, Neither),
         }
     }
 }

@@ -6,12 +6,16 @@
 //!                            hosts: a supervisor on each machine starts the nodes and `kv-service bench`
 //! ```
 //!
+//! With `--simulated`, the subject's program runs each point in virtual time instead, with a cost model that [`fit`]
+//! measures.
+//!
 //! A *subject* is a system with its settings, and a *case* is a cluster with its load and its faults. A *point* is one
 //! subject in one case, usually on a new cluster. A *round* measures every point of a plan once.
 
 mod analysis;
 mod estimate;
 mod figure;
+mod fit;
 mod hosts;
 mod measure;
 mod plan;

@@ -4,6 +4,7 @@
 //!   round ──▶ cluster (nodes, links) ─┬─▶ aging, load: generator, event, readings ──▶ load_figures ───┬─▶ Point
 //!                                     ├─▶ ranges, or kubernetes with apiserver ──▶ closed_loop ───────┤
 //!                                     └─▶ open_tail ─────────────────────────────────────────────────┘
+//!   simulated ──▶ the subject's program, in virtual time ──▶ load_figures ──▶ Point
 //! ```
 
 mod aging;
@@ -22,9 +23,11 @@ mod open_tail;
 mod operator;
 mod ranges;
 mod round;
+mod simulated;
 
 pub(crate) use self::aging::PausedClusters;
 pub(crate) use self::round::Round;
+pub(crate) use self::simulated::SimulatedRound;
 
 /// The size of a page of a list, as in kubectl.
 const PAGE_ITEMS: u64 = 500;

@@ -5,10 +5,14 @@
 //! results store too, describe exactly what is measured.
 
 mod case;
+mod event;
 mod expand;
 mod own_load;
+mod regions;
+mod simulated;
 #[cfg(test)]
 mod tests;
+mod timeline;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -16,9 +20,10 @@ use std::path::{Path, PathBuf};
 
 use compare::BoxError;
 use kv_client::protocol::OptionValueReply;
+pub(crate) use scenario::{OpenTail, Protocol};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::case::{Backlog, Case, Event, OpenTail, Protocol};
+pub(crate) use self::case::Case;
 pub(crate) use self::own_load::{Kubernetes, Ranges};
 use crate::estimate;
 use crate::figure::Figure;
@@ -48,6 +53,8 @@ pub(crate) struct Plan {
     /// The figures to report. Each figure gets a plot and a table.
     pub figures: Vec<Figure>,
     pub primary: Primary,
+    pub tradeoff: Option<Tradeoff>,
+    /// The cases, with those that are [derived](regions) from them.
     pub cases: Vec<Case>,
     pub predictions: Vec<Claim>,
 }
@@ -78,6 +85,23 @@ pub(crate) struct Primary {
     effect: Option<f64>,
     /// The assumed standard deviation of the logarithm of one round's ratio.
     deviation: Option<f64>,
+}
+
+/// A plot of one figure against another. Each point of a subject comes from two cases with the same swept value.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Tradeoff {
+    pub x: SweptFigure,
+    pub y: SweptFigure,
+}
+
+/// A figure in the cases of one series of a sweep.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct SweptFigure {
+    pub figure: Figure,
+    #[serde(default)]
+    pub series: String,
 }
 
 /// A prediction, which holds if all its checks hold.
@@ -131,7 +155,10 @@ impl Plan {
             return Err(format!("no case is named \"{name}\"; choose from {known:?}").into());
         }
         for plan in plans.values_mut() {
-            plan.cases.retain(|case| names.is_empty() || names.contains(&case.name));
+            let measured = |case: &Case| case.derived.as_ref().map_or(&case.name, |derived| &derived.case).clone();
+            let chosen = plan.cases.iter().filter(|case| names.is_empty() || names.contains(&case.name));
+            let chosen: Vec<String> = chosen.map(measured).collect();
+            plan.cases.retain(|case| chosen.contains(&measured(case)));
         }
         plans.retain(|_, plan| !plan.cases.is_empty());
         Ok(plans)
@@ -139,6 +166,10 @@ impl Plan {
 
     pub(crate) fn parse(text: &str, engines: &[String]) -> Result<Plan, BoxError> {
         let mut plan: Plan = expand::expand(text.parse()?)?.try_into()?;
+        if plan.cases.iter().any(|case| case.derived.is_some()) {
+            return Err("a case has no field derived; remove it".into());
+        }
+        plan.cases = regions::with_derived(&plan.cases);
         for engine in engines {
             if !plan.subjects.iter().any(|subject| subject.name == *engine) {
                 plan.subjects.push(Subject { name: engine.clone(), engine: engine.clone(), ..Subject::default() });
@@ -192,6 +223,7 @@ impl Plan {
             let mut measured = self.subjects.iter().filter(|subject| case.measures(&subject.name));
             let problem = measured.find_map(|subject| case.check(subject).err());
             problem.map_or(Ok(()), |remedy| Err(format!("case \"{}\": {remedy}", case.name)))?;
+            case.steps("", 1).map_err(|error| format!("case \"{}\": {error}", case.name))?;
             if !names.insert(&case.name) {
                 return Err(format!("two cases are named \"{}\"; rename one", case.name));
             }
@@ -208,6 +240,11 @@ impl Plan {
         }
         if effect.or(*deviation).is_some() && !(*effect > Some(1.0) && *deviation > Some(0.0)) {
             return Err("give primary an effect above 1 and a deviation above 0, or neither".to_owned());
+        }
+        for SweptFigure { series, .. } in self.tradeoff.iter().flat_map(|it| [&it.x, &it.y]) {
+            if !self.cases.iter().any(|case| case.swept.as_ref().is_some_and(|swept| swept.series == *series)) {
+                return Err(format!("no sweep has the series \"{series}\"; correct the tradeoff"));
+            }
         }
         if !(1..=ROUNDS_MAX).contains(&self.rounds()) {
             return Err(format!("set rounds to 1 to {ROUNDS_MAX}"));
@@ -234,6 +271,11 @@ impl Plan {
         self.cases.iter().find(|case| case.name == name)
     }
 
+    /// Returns the cases that are not derived from another.
+    pub(crate) fn measured_cases(&self) -> impl DoubleEndedIterator<Item = &Case> {
+        self.cases.iter().filter(|case| case.derived.is_none())
+    }
+
     pub(crate) fn needs_apiserver(&self) -> bool {
         self.cases.iter().any(|case| case.kubernetes.is_some())
     }
@@ -252,10 +294,10 @@ impl Plan {
         self.primary.figure.or(self.figures.first().copied()).unwrap_or(Figure::ThroughputPerS)
     }
 
-    /// Returns the primary case, which is the last case unless the plan names another. Every plan has a case.
+    /// Returns the primary case, which is the last measured case unless the plan names another. Every plan has a case.
     pub(crate) fn primary_case(&self) -> &Case {
         let named = self.cases.iter().find(|case| self.primary.case.as_ref() == Some(&case.name));
-        named.unwrap_or(&self.cases[self.cases.len() - 1])
+        named.or(self.measured_cases().next_back()).unwrap_or(&self.cases[0])
     }
 
     /// Returns the effect to detect and the assumed deviation, if the plan has a power analysis.
@@ -270,8 +312,13 @@ impl Plan {
 
     /// Returns whether the figures of both plans are comparable. Texts and predictions may differ.
     pub(crate) fn measures_the_same(&self, other: &Plan) -> bool {
-        (&self.subjects, &self.baseline, self.baseline_once, &self.cases, self.concurrent)
-            == (&other.subjects, &other.baseline, other.baseline_once, &other.cases, other.concurrent)
+        self.has_the_same_points(other) && self.baseline_once == other.baseline_once
+    }
+
+    /// Works like [`Plan::measures_the_same`], but ignores the A/A control.
+    pub(crate) fn has_the_same_points(&self, other: &Plan) -> bool {
+        (&self.subjects, &self.baseline, &self.cases, self.concurrent)
+            == (&other.subjects, &other.baseline, &other.cases, other.concurrent)
     }
 }
 

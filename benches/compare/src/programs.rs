@@ -110,6 +110,21 @@ impl Programs {
         Ok(())
     }
 
+    /// Fails unless the programs of all subjects can simulate.
+    pub(crate) fn check_simulation(&self, plan: &Plan) -> Result<(), BoxError> {
+        for path in BTreeSet::from_iter(plan.subjects.iter().map(|subject| self.path_of(subject))) {
+            if output_of(Command::new(path).args(["simulate", "--help"])).is_ok_and(|text| text.contains("--simulated"))
+            {
+                continue;
+            }
+            let path = path.display();
+            return Err(
+                format!("{path} cannot simulate; use kv-engines, or let its main call kv_simulation::run").into()
+            );
+        }
+        Ok(())
+    }
+
     pub(crate) fn path_of<'a>(&'a self, subject: &'a Subject) -> &'a Path {
         subject.program.as_deref().unwrap_or(if subject.is_etcd() { Path::new(ETCD_PATH) } else { &self.default })
     }

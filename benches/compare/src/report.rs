@@ -2,13 +2,17 @@
 //! file in `plots`.
 //!
 //! ```text
-//!   section ─┬─ sentences ── words        what a plan found, in three sentences
+//!   section ─┬─ answer                    the winner of each case
+//!            ├─ sentences ── words        what a plan found, in three sentences
+//!            ├─ calibration               a simulation beside a real run
 //!            ├─ plots ────── svg, axis
 //!            ├─ leader                    the leader's CPU time, and the ceiling of a larger node
 //!            └─ tables ───── words
 //! ```
 
+mod answer;
 mod axis;
+mod calibration;
 mod document;
 mod leader;
 mod plots;
@@ -28,8 +32,12 @@ use self::document::{Document, Text};
 use self::section::Section;
 use crate::results::{Experiment, Results};
 
-const HOW_TO_READ: [&str; 4] = [
-    "A figure is the geometric mean over the rounds, or the arithmetic mean if a round has a zero. Brackets are 95 % \
+const HOW_TO_READ: [&str; 6] = [
+    "A winner is better than the other subjects in the plan's primary figure. Subjects tie if no difference was seen, or \
+     if it is below 1 %.",
+    "A simulated figure comes from a model in virtual time, in which each node has its own machine. A round is a seed, so \
+     an interval covers the differences between seeds, and not the error of the model. There is no A/A comparison.",
+    "A figure is the geometric mean over the rounds, or the arithmetic mean if a round has a zero or the figure counts rare events. Brackets are 95 % \
      bootstrap intervals, which need three rounds. A figure that is a maximum in each round has its median and its \
      maximum over the rounds.",
     "A ratio (×) is against the baseline in the same round. The baseline runs twice: this A/A comparison shows the \
@@ -56,6 +64,10 @@ pub(crate) fn write(results: &Results, other: Option<&Results>, named: &[String]
     experiments[..first.map_or(0, |at| at + 1)].rotate_right(usize::from(first.is_some()));
 
     let mut document = Document::default();
+    if experiments.len() > 1 {
+        document.heading("overview", "Overview and contents");
+        answer::overview(&experiments, &mut document);
+    }
     for (name, experiment) in experiments {
         Section::new(name, experiment, other).write(&mut document);
     }

@@ -13,11 +13,12 @@ use std::process::Command;
 use std::time::SystemTime;
 
 use compare::BoxError;
+use scenario::CostModel;
 use serde::{Deserialize, Serialize};
 
 use crate::figure::{Figure, Figures};
 use crate::hosts::Machine;
-use crate::plan::Plan;
+use crate::plan::{Case, Plan, Subject};
 use crate::programs::{Program, Programs, output_of};
 
 const FORMAT: u32 = 5;
@@ -58,6 +59,9 @@ pub(crate) struct Conditions {
     pub machines: Vec<Machine>,
     /// The hosts of the nodes and of the load, with their addresses and their directory. It is empty for a local run.
     pub placement: String,
+    /// The cost model, if the run was simulated.
+    #[serde(default)]
+    pub model: Option<CostModel>,
 }
 
 /// The number of operations with each latency in microseconds. A latency has three significant digits.
@@ -78,6 +82,9 @@ pub(crate) struct Point {
     /// The latencies of the successful operations, by kind. They are saved in files of their own.
     #[serde(skip)]
     pub histograms: BTreeMap<String, Histogram>,
+    /// The figures of the clients of each region, until they become the points of the derived cases.
+    #[serde(skip)]
+    pub regions: Vec<Point>,
 }
 
 /// The CPU time per operation of the threads with one name.
@@ -148,16 +155,24 @@ impl Results {
 
     fn points_csv(&self) -> String {
         let figures: BTreeSet<Figure> = self.points().flat_map(|point| point.figures.keys().copied()).collect();
-        let columns = ["plan", "round", "subject", "case", "x"].map(String::from);
+        let columns = ["plan", "round", "subject", "case", "x", "mode"].map(String::from);
         let mut text = csv_row(columns.into_iter().chain(figures.iter().map(|figure| figure.name())));
         let cell = |value: Option<f64>| value.map(|value| value.to_string()).unwrap_or_default();
-        for (name, Experiment { plan, rounds, .. }) in &self.experiments {
+        for (name, experiment @ Experiment { plan, rounds, .. }) in &self.experiments {
+            let mode = if experiment.is_simulated() { "simulated" } else { "real" };
             for (number, point) in
                 (1_usize..).zip(rounds).flat_map(|(number, it)| it.iter().map(move |it| (number, it)))
             {
                 let x =
                     plan.cases.iter().find(|case| case.name == point.case).and_then(|case| case.swept.as_ref()?.value);
-                let names = [name.clone(), number.to_string(), point.subject.clone(), point.case.clone(), cell(x)];
+                let names = [
+                    name.clone(),
+                    number.to_string(),
+                    point.subject.clone(),
+                    point.case.clone(),
+                    cell(x),
+                    mode.to_owned(),
+                ];
                 text +=
                     &csv_row(names.into_iter().chain(figures.iter().map(|it| cell(point.figures.get(it).copied()))));
             }
@@ -193,6 +208,10 @@ impl Experiment {
         self.rounds.iter().flatten()
     }
 
+    pub(crate) fn is_simulated(&self) -> bool {
+        self.conditions.model.is_some()
+    }
+
     /// Adds a round whose histograms have been saved.
     pub(crate) fn add_round(&mut self, mut points: Vec<Point>) {
         points.iter_mut().for_each(|point| point.histograms.clear());
@@ -207,6 +226,8 @@ impl Experiment {
         };
         if self.rounds.is_empty() {
             self.conditions = now;
+        } else if self.conditions.model != now.model {
+            return Err("earlier rounds have another cost model, or none; use --fresh or another --out".into());
         } else if self.conditions.programs != now.programs || hardware(&self.conditions) != hardware(&now) {
             let commit = &self.conditions.commit;
             return Err(format!(
@@ -221,7 +242,32 @@ impl Experiment {
 impl Conditions {
     pub(crate) fn now(programs: &Programs, plan: &Plan, machines: Vec<Machine>, placement: String) -> Conditions {
         let began = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
-        Conditions { began, commit: programs.commit(), programs: programs.of_plan(plan), machines, placement }
+        Conditions {
+            began,
+            commit: programs.commit(),
+            programs: programs.of_plan(plan),
+            machines,
+            placement,
+            model: None,
+        }
+    }
+}
+
+impl FailedPoint {
+    pub(crate) fn new(
+        round: usize,
+        subject: &Subject,
+        case: &Case,
+        error: &BoxError,
+        is_violation: bool,
+    ) -> FailedPoint {
+        FailedPoint {
+            round,
+            subject: subject.name.clone(),
+            case: case.name.clone(),
+            error: error.to_string(),
+            is_violation,
+        }
     }
 }
 

@@ -6,13 +6,14 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use compare::BoxError;
+use scenario::CostModel;
 
 use crate::hosts::{Hosts, HostsFile, check_namespace, stop_requested};
-use crate::measure::{PausedClusters, Round};
+use crate::measure::{PausedClusters, Round, SimulatedRound};
 use crate::plan::{Case, Plan, Subject};
 use crate::programs::Programs;
-use crate::report;
-use crate::results::{self, Conditions, Results};
+use crate::results::{self, Conditions, Experiment, Results};
+use crate::{fit, report};
 
 /// The time over which the load of the machines is measured before a round, and the longest wait until they are quiet.
 const QUIET_SPAN: Duration = Duration::from_millis(200);
@@ -30,8 +31,18 @@ pub(crate) struct Arguments {
     /// Run the nodes and the load on the hosts that this TOML file lists, through ssh [default: this machine]
     #[arg(long, value_name = "FILE")]
     hosts: Option<PathBuf>,
+    /// Run the plans in virtual time, with the number of each round as its seed; see docs/simulation.md
+    #[arg(long, conflicts_with = "hosts")]
+    simulated: bool,
+    /// With --simulated: the cost model, as --fit writes it [default: the project's]
+    #[arg(long, value_name = "FILE", requires = "simulated")]
+    model: Option<PathBuf>,
+    /// Measure this machine, and write its cost model to model.toml in the directory of the results
+    #[arg(long, conflicts_with_all = ["simulated", "plans", "cases", "engines", "hosts", "report", "minutes"])]
+    fit: bool,
     /// The directory of results and report; without --hosts also of the nodes' data
     #[arg(long, value_name = "DIR", default_value = "target/comparison")]
+    #[arg(default_value_ifs = [("simulated", "true", "target/simulation"), ("fit", "true", "target/fit")])]
     out: PathBuf,
     /// Measure nothing; write the report again, with the current texts of the plans
     #[arg(long, conflicts_with = "fresh")]
@@ -75,7 +86,11 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<(), BoxError> {
         results.set_plan(&name, plan, arguments.fresh)?;
     }
     let failed_before = results.failures().count();
-    let outcome = if arguments.report { Ok(()) } else { measure(arguments, hosts_file, &names, &mut results).await };
+    let outcome = match (arguments.report, arguments.simulated) {
+        (true, _) => Ok(()),
+        (false, true) => simulate(arguments, &names, &mut results).await,
+        (false, false) => measure(arguments, hosts_file, &names, &mut results).await,
+    };
     if outcome.is_err() && results.points().next().is_none() && results.failures().next().is_none() {
         return outcome;
     }
@@ -84,6 +99,9 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<(), BoxError> {
     let (points, failed) = (results.points().count(), results.failures().count());
     eprintln!("{points} points, {failed} failed; open {}", arguments.out.join("index.html").display());
     outcome?;
+    if arguments.fit {
+        write_model(arguments, &names, &results).await?;
+    }
     if results.failures().any(|failure| failure.is_violation) {
         return Err("a cluster gave wrong responses; see the failed points, and report this bug".into());
     }
@@ -95,11 +113,20 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<(), BoxError> {
 
 fn read_plans(arguments: &Arguments) -> Result<BTreeMap<String, Plan>, BoxError> {
     let mut plans = BTreeMap::new();
+    if arguments.fit {
+        return Ok([(fit::PLAN_NAME.to_owned(), fit::plan()?)].into());
+    }
     for path in &arguments.plans {
         plans.extend(Plan::read_all(path, &arguments.engines)?);
     }
     let mut plans = Plan::select_cases(plans, &arguments.cases)?;
     for (name, plan) in &mut plans {
+        if arguments.simulated {
+            for figure in plan.prepare_simulation().map_err(|remedy| format!("{name}: {remedy}"))? {
+                eprintln!("{name}: the figure {figure} is left out, because a simulation does not have it");
+            }
+            continue;
+        }
         plan.cases.retain(|case| {
             let report = |reason: &BoxError| eprintln!("{name}: \"{}\" is left out, because {reason}", case.name);
             check_hosts(arguments, case).inspect_err(report).is_ok()
@@ -107,17 +134,99 @@ fn read_plans(arguments: &Arguments) -> Result<BTreeMap<String, Plan>, BoxError>
     }
     plans.retain(|_, plan| !plan.cases.is_empty());
     if plans.is_empty() {
-        return Err("there is no case to measure; choose another --plan, or leave out --hosts".into());
+        return Err("there is no case to measure; choose another --plan, leave out --hosts, or add --simulated".into());
     }
     Ok(plans)
 }
 
 /// Fails with the reason if the hosts of this run cannot measure the case.
 fn check_hosts(arguments: &Arguments, case: &Case) -> Result<(), BoxError> {
+    if case.needs_simulation() {
+        return Err("more than 9 nodes, or a window of more than an hour, need --simulated".into());
+    }
     if arguments.hosts.is_some() && case.needs_one_machine() {
-        return Err("links, mtu_bytes, hanging disks, ranges and kubernetes need one machine".into());
+        return Err("links, regions, mtu_bytes, faults of disks, ranges and kubernetes need one machine".into());
     }
     case.mtu_bytes.map_or(Ok(()), check_namespace)
+}
+
+impl Arguments {
+    fn find_programs(&self, names: &[String], results: &Results) -> Result<Programs, BoxError> {
+        let default = self.program.clone().unwrap_or(std::env::current_exe()?.with_file_name("kv-engines"));
+        let programs = Programs::find(default, names.iter().map(|name| (name, &results.experiments[name].plan)))?;
+        if self.simulated || self.fit {
+            names.iter().try_for_each(|name| programs.check_simulation(&results.experiments[name].plan))?;
+        }
+        Ok(programs)
+    }
+
+    /// Returns the number of rounds that a plan is to have.
+    fn goal(&self, plan: &Plan) -> usize {
+        self.rounds.map_or_else(|| plan.rounds(), usize::from)
+    }
+
+    /// Returns the plan that gets the next round, if any. All plans advance at the same pace, so that an interrupted run
+    /// has the same share of each plan's rounds.
+    fn next_plan<'a>(
+        &self,
+        names: &[String],
+        results: &'a mut Results,
+        began: Instant,
+    ) -> Option<(&'a String, &'a mut Experiment)> {
+        let is_in_time = self.minutes.is_none_or(|minutes| began.elapsed().as_secs() / 60 < minutes);
+        let open = results.experiments.iter_mut();
+        let open =
+            open.filter(|(name, it)| is_in_time && names.contains(name) && it.rounds.len() < self.goal(&it.plan));
+        open.min_by_key(|(_, it)| 1000 * it.rounds.len() / self.goal(&it.plan))
+    }
+}
+
+/// Records the conditions of the plans. A complete plan is checked too, since its report would pass for a measurement
+/// of this build.
+fn set_conditions(names: &[String], results: &mut Results, of: impl Fn(&Plan) -> Conditions) -> Result<(), BoxError> {
+    for (name, experiment) in results.experiments.iter_mut().filter(|(name, _)| names.contains(name)) {
+        experiment.set_conditions(of(&experiment.plan)).map_err(|error| format!("{name}: {error}"))?;
+    }
+    Ok(())
+}
+
+async fn write_model(arguments: &Arguments, names: &[String], results: &Results) -> Result<(), BoxError> {
+    let (programs, path) = (arguments.find_programs(names, results)?, arguments.out.join("model.toml"));
+    let model = fit::fit(&results.experiments[fit::PLAN_NAME], &programs, &arguments.out).await?;
+    std::fs::write(&path, toml::to_string(&model)?)?;
+    eprintln!("the cost model is written; use it with --simulated --model {}", path.display());
+    Ok(())
+}
+
+async fn simulate(arguments: &Arguments, names: &[String], results: &mut Results) -> Result<(), BoxError> {
+    let (programs, model) = (arguments.find_programs(names, results)?, fit::read_model(arguments.model.as_deref())?);
+    let conditions = |plan: &Plan| Conditions::now(&programs, plan, Vec::new(), String::new());
+    set_conditions(names, results, |plan| Conditions { model: Some(model.clone()), ..conditions(plan) })?;
+    let stop = stop_requested()?;
+    tokio::select! {
+        outcome = simulate_rounds(arguments, &programs, &model, names, results) => outcome,
+        () = stop => Err("interrupted; repeat the command to resume".into()),
+    }
+}
+
+/// The caller saves the results: a round takes less time than writing all of them.
+async fn simulate_rounds(
+    arguments: &Arguments,
+    programs: &Programs,
+    model: &CostModel,
+    names: &[String],
+    results: &mut Results,
+) -> Result<(), BoxError> {
+    let began = Instant::now();
+    while let Some((name, experiment)) = arguments.next_plan(names, results, began) {
+        let (plan, number) = (&experiment.plan, experiment.rounds.len() + 1);
+        eprintln!("{name}: simulated round {number} of {}", arguments.goal(plan));
+        let round = SimulatedRound { plan, number, programs, model, keeps_going: arguments.keep_going };
+        let points = round.measure(&mut experiment.failures).await?;
+        results::save_histograms(&arguments.out, name, number, &points)?;
+        experiment.add_round(points);
+    }
+    Ok(())
 }
 
 /// Connects to the hosts and measures. When this function returns, no process that it has started still runs.
@@ -127,8 +236,7 @@ async fn measure(
     names: &[String],
     results: &mut Results,
 ) -> Result<(), BoxError> {
-    let default = arguments.program.clone().unwrap_or(std::env::current_exe()?.with_file_name("kv-engines"));
-    let programs = Programs::find(default, names.iter().map(|name| (name, &results.experiments[name].plan)))?;
+    let programs = arguments.find_programs(names, results)?;
     let cases = names.iter().flat_map(|name| &results.experiments[name].plan.cases);
     let mtus_bytes = cases.filter_map(|case| case.mtu_bytes).collect();
     let stop = stop_requested()?;
@@ -150,7 +258,6 @@ async fn measure(
     outcome
 }
 
-/// All plans advance at the same pace, so that an interrupted run has the same share of each plan's rounds.
 async fn measure_rounds(
     arguments: &Arguments,
     hosts: &Hosts,
@@ -159,32 +266,22 @@ async fn measure_rounds(
     results: &mut Results,
 ) -> Result<(), BoxError> {
     let (began, out, machines) = (Instant::now(), arguments.out.as_path(), hosts.describe().await?);
-    let goal = |plan: &Plan| arguments.rounds.map_or_else(|| plan.rounds(), usize::from);
-    for (name, experiment) in results.experiments.iter_mut().filter(|(name, _)| names.contains(name)) {
-        // A complete plan is checked too, since its report would pass for a measurement of this build.
-        let conditions = Conditions::now(programs, &experiment.plan, machines.clone(), hosts.placement.clone());
-        experiment.set_conditions(conditions).map_err(|error| format!("{name}: {error}"))?;
-    }
+    set_conditions(names, results, |plan| Conditions::now(programs, plan, machines.clone(), hosts.placement.clone()))?;
     // Paused clusters refer to their cases and subjects while the results change, so they need a copy.
     let plans =
         results.experiments.iter().map(|(name, it)| (name.clone(), (it.plan.clone(), it.plan.subjects_and_control())));
     let plans: BTreeMap<String, (Plan, Vec<Subject>)> = plans.collect();
     let mut paused: BTreeMap<String, PausedClusters<'_>> = BTreeMap::new();
-    while arguments.minutes.is_none_or(|minutes| began.elapsed().as_secs() / 60 < minutes) {
-        let open = results.experiments.iter_mut();
-        let open = open.filter(|(name, it)| names.contains(name) && it.rounds.len() < goal(&it.plan));
-        let Some((name, experiment)) = open.min_by_key(|(_, it)| 1000 * it.rounds.len() / goal(&it.plan)) else {
-            break;
-        };
+    while let Some((name, experiment)) = arguments.next_plan(names, results, began) {
         wait_quiet(hosts, arguments.busy_max).await?;
         let ((plan, subjects), number, keeps_going) = (&plans[name], experiment.rounds.len() + 1, arguments.keep_going);
-        eprintln!("{name}: round {number} of {}", goal(plan));
+        eprintln!("{name}: round {number} of {}", arguments.goal(plan));
         let round = Round {
             name: name.clone(),
             plan,
             subjects,
             number,
-            is_last: number == goal(plan),
+            is_last: number == arguments.goal(plan),
             hosts,
             programs,
             out,

@@ -183,8 +183,8 @@ fn the_page_opens_with_the_curve_and_its_data_and_plots_are_files() {
     assert!(page.split("<details>").next().unwrap().contains(&curve) && curve.contains("raft again (A/A)"));
     let csv = read("points.csv");
     let rows = [
-        "plan,round,subject,case,x,throughput_per_s,p50_us,p99_us",
-        r#"plan,1,raft,"a, ""b"", clients = 1",1,1000,1000,2000"#,
+        "plan,round,subject,case,x,mode,throughput_per_s,p50_us,p99_us",
+        r#"plan,1,raft,"a, ""b"", clients = 1",1,real,1000,1000,2000"#,
     ];
     assert_eq!((csv.lines().take(2).collect::<Vec<_>>(), csv.lines().count()), (rows.to_vec(), 28));
 }
@@ -211,6 +211,63 @@ fn the_report_names_the_connections_the_age_and_the_thread_that_limits_a_larger_
         "200,000/s<br><small>4 native threads<",
         "500,000/s<br><small>applier<",
     ] {
+        assert!(page.contains(phrase), "{phrase}: {page}");
+    }
+}
+
+/// Returns the rows of the table with which the page opens.
+fn answers(page: &str) -> Vec<&str> {
+    let table = page.split_once("</h1>\n<table>").unwrap().1.split("</table>").next().unwrap();
+    table.lines().skip(1).collect()
+}
+
+#[test]
+fn the_page_opens_with_the_winner_of_every_case_and_warns_of_a_busy_machine() {
+    let plan = "subjects = ['raft', 'paxos', 'quepaxa']\ncases = [{ name = 'a' }, { name = 'b' }, { name = 'c' }]";
+    let rates = [[100.0, 200.0, 50.0, 100.0], [100.0, 100.5, 80.0, 100.0], [100.0; 4]];
+    let figures =
+        |_, case: usize, at: usize| [(ThroughputPerS, rates[case][at]), (Figure::BusyShare, 0.4 * case as f64)].into();
+    let (_, page) = page(&results(plan, 3, figures), None);
+    let expected = [
+        [">paxos<", "200/s", "2.00 × [2.00, 2.00] raft"],
+        [">paxos and raft<", "100/s", "1.26 × [1.26, 1.26] quepaxa"],
+        [">a tie of all<", "100/s", "none seen"],
+    ];
+    assert_eq!(answers(&page).len(), 3);
+    for (row, phrases) in answers(&page).into_iter().zip(expected) {
+        assert!(phrases.iter().all(|phrase| row.contains(phrase)), "{row}");
+    }
+    assert!(page.split("<details>").next().unwrap().contains("busy.</strong> The CPUs were busy for 80 % in “c”."));
+}
+
+#[test]
+fn a_pause_has_its_failed_and_unknown_operations_beside_it() {
+    let figures = |_, _, _| [(PauseUs, 5e5), (Figure::FailedOperations, 2.0), (Figure::UnknownOperations, 1.0)].into();
+    let results = results(&PLAN.replace("p50_us", "pause_us"), 3, figures);
+    assert_says(&results, &["500 ms for paxos (maximum 500 ms; 6 failed operations, 3 of them unknown)"]);
+    assert!(answers(&page(&results, None).1)[0].contains("6 failed operations, 3 of them unknown"));
+}
+
+#[test]
+fn a_page_of_several_plans_opens_with_an_overview_that_links_to_each() {
+    let mut results = steady(P50Us, [2.0, 1.0, 2.0, 2.0]);
+    results
+        .experiments
+        .insert("second".to_owned(), steady(P50Us, [1.0, 2.0, 2.0, 1.0]).experiments.remove("plan").unwrap());
+    let (_, page) = page(&results, None);
+    for (row, (name, winner)) in answers(&page).into_iter().zip([("plan", ">paxos<"), ("second", ">raft<")]) {
+        assert!(row.contains(&format!("href=\"#{name}\"")) && row.contains(winner), "{row}");
+        assert!(page.contains(&format!("<h2 id=\"{name}\">")));
+    }
+}
+
+#[test]
+fn a_simulation_beside_a_real_run_marks_the_figures_that_disagree() {
+    let mut simulated = steady(P50Us, [119.0, 79.0, 100.0, 100.0]);
+    simulated.experiments.get_mut("plan").unwrap().conditions.model = Some(Default::default());
+    let (_, page) = page(&simulated, Some(&steady(P50Us, [100.0; 4])));
+    for phrase in ["agrees with the real run in 2 of 3 figures", ">1.19 ×", "<strong>0.79 ×", "Simulated: a", "Real: a"]
+    {
         assert!(page.contains(phrase), "{phrase}: {page}");
     }
 }

@@ -7,6 +7,8 @@ pub enum Unit {
     Rate,
     Bytes,
     Count,
+    /// A share of 1, which is shown as a percentage.
+    Share,
 }
 
 impl Unit {
@@ -31,6 +33,7 @@ impl Unit {
                 ]
             }
             Unit::Rate => &[(0.0, 1.0, "/s")],
+            Unit::Share => &[(0.0, 0.01, " %")],
             Unit::Count => &[],
         };
         let step = steps.iter().find(|(from, ..)| value.abs() >= *from);

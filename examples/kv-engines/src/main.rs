@@ -10,5 +10,5 @@ fn main() -> ExitCode {
     kv_service::engines::add::<engine_fixed::FixedLeader>();
     kv_service::engines::add::<engine_raft_rs::RaftRs>();
     kv_service::engines::add::<engine_omnipaxos::OmniPaxos>();
-    kv_service::cli::run(std::env::args_os())
+    kv_simulation::run(std::env::args_os())
 }

@@ -84,8 +84,23 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
     // It knows the service only as a program, so that it can measure any build. Its copies run on other hosts.
     (
         "compare",
-        &["consensus-api", "etcd-proto", "kv-client", "linearizability", "local-cluster", "power-loss", "kv-relay"],
+        &[
+            "consensus-api",
+            "etcd-proto",
+            "kv-client",
+            "linearizability",
+            "local-cluster",
+            "power-loss",
+            "kv-relay",
+            "scenario",
+        ],
         &["rocksdb", "kv-service", "kv-cli", "kv-machine"],
+    ),
+    ("scenario", &["kv-relay"], &["rocksdb", "quinn", "simulator"]),
+    (
+        "kv-simulation",
+        &["consensus-api", "kv-api", "kv-cli", "kv-relay", "kv-service", "replica", "scenario", "simulator"],
+        &["raft", "omnipaxos"],
     ),
     ("mutants", &[], &["tokio", "rocksdb", "quinn"]),
     (

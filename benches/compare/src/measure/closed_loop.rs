@@ -52,7 +52,7 @@ pub(super) async fn measure(
     let buckets: Vec<(u64, u64)> = latencies.into_iter().collect();
     let (connections, histograms) = (case.clients.unwrap_or(1), [(kind.to_owned(), buckets)].into());
     let report = Report { completed, connections, histograms, ..Report::default() };
-    let mut point = summarize(&Case { window_ms, ..case.clone() }, vec![report])?;
+    let mut point = summarize(&Case { window_ms, ..case.clone() }, &[report])?;
     // Only `kv-service bench` measures these two.
     point.figures.retain(|figure, _| !matches!(figure, Figure::PauseUs | Figure::GeneratorCpuPerOperationUs));
     after.add_costs(&mut point, &before, Some(completed as f64));

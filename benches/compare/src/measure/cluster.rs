@@ -3,16 +3,18 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::time::Duration;
 
 use compare::BoxError;
 use futures_util::future::try_join_all;
-use kv_relay::{Change, LinkName, Relay, RelayConfig, RouteConfig};
+use kv_relay::{Change, Faults, LinkName, Relay, RelayConfig, RouteConfig};
 use local_cluster::loopback;
 use power_loss::Disk;
+use scenario::Link;
 use tempfile::TempDir;
 
 use crate::hosts::{Host, Hosts, Request, Signal};
-use crate::plan::{Case, Event, Subject};
+use crate::plan::{Case, Subject};
 use crate::programs::Programs;
 
 /// What a point is measured with.
@@ -34,8 +36,8 @@ pub(super) struct Cluster<'a> {
     /// The nodes by id.
     pub nodes: BTreeMap<u64, NodeProcess<'a>>,
     pub relay: Option<Relay>,
-    /// The disk of node 1, if it is to hang.
-    pub disk: Option<(Disk, TempDir)>,
+    /// The disks that are to slow down or to hang, by the id of their node.
+    pub disks: BTreeMap<u64, (Disk, TempDir)>,
     /// The id of the leader when the case began.
     pub leader: u64,
     /// Whether the store has received the case's `aged_puts`.
@@ -51,6 +53,9 @@ pub(super) struct NodeProcess<'a> {
     pub http: SocketAddr,
     pub etcd: SocketAddr,
     pub is_running: bool,
+    pub is_paused: bool,
+    /// Whether the node was killed since the load began, and so has lost its counters.
+    pub was_killed: bool,
 }
 
 impl<'a> Cluster<'a> {
@@ -62,7 +67,7 @@ impl<'a> Cluster<'a> {
             name,
             nodes: BTreeMap::new(),
             relay: None,
-            disk: None,
+            disks: BTreeMap::new(),
             leader: 0,
             is_aged: false,
             ids: Vec::new(),
@@ -85,26 +90,25 @@ impl<'a> Cluster<'a> {
         for id in 1..=case.nodes {
             self.add_node(id).await?;
         }
-        if !case.links.is_empty() {
+        if case.needs_relay() {
             self.add_relay().await?;
         }
-        if case.event == Some(Event::HangDisk) {
+        // Unless the case sets its leader, any id may get the number of the node with the faulty disk.
+        let is_faulty = |id: &u64| case.needs_disks() && (case.leader.is_none() || case.has_faulty_disk(*id));
+        for id in (1..=case.nodes).filter(is_faulty) {
             let directory = TempDir::with_prefix_in("disk-", self.setup.out)?;
-            self.disk = Some((Disk::new(directory.path())?, directory));
+            self.disks.insert(id, (Disk::new(directory.path())?, directory));
         }
         for id in 1..=case.nodes {
             self.start_node(id).await?;
         }
         self.find_leader().await?;
-        if case.event == Some(Event::Promote) {
-            self.add_node(case.nodes + 1).await?;
-            self.start_node(case.nodes + 1).await?;
+        for id in case.nodes + 1..=case.nodes + case.learners() {
+            self.add_node(id).await?;
+            self.start_node(id).await?;
             self.wait_in_sync().await?;
         }
-        for link in &case.links {
-            self.change_directions(&link.faults, |from, to| link.selects(from, to))?;
-        }
-        Ok(())
+        self.set_links(&case.initial_links()?)
     }
 
     /// Waits until the nodes are in sync with the right leader, and numbers them as the case does.
@@ -122,7 +126,8 @@ impl<'a> Cluster<'a> {
         let address = async || Ok::<_, BoxError>(SocketAddr::new(host.address, host.request(Request::Port).await?));
         let (peer, http) = (address().await?, address().await?);
         let etcd = if self.setup.subject.is_etcd() { http } else { address().await? };
-        self.nodes.insert(id, NodeProcess { host, peer, http, etcd, is_running: false });
+        self.nodes
+            .insert(id, NodeProcess { host, peer, http, etcd, is_running: false, is_paused: false, was_killed: false });
         Ok(())
     }
 
@@ -133,18 +138,23 @@ impl<'a> Cluster<'a> {
         Ok(())
     }
 
-    /// Starts a node that is not running, and does not wait for it.
+    /// Starts a node unless it is running, and does not wait for it.
     pub(super) async fn start_node(&mut self, id: u64) -> Result<(), BoxError> {
+        if self.nodes[&id].is_running {
+            return Ok(());
+        }
         self.nodes[&id].host.execute(Request::Start(self.command_of(id)?)).await?;
         self.nodes.entry(id).and_modify(|node| node.is_running = true);
         Ok(())
     }
 
+    /// Sends a signal to a node, if it is running.
     pub(super) async fn signal(&mut self, id: u64, signal: Signal) -> Result<(), BoxError> {
-        self.nodes[&id].host.execute(Request::Signal { process: self.process_of(id), signal }).await?;
-        if signal == Signal::Kill {
-            self.nodes.entry(id).and_modify(|node| node.is_running = false);
-        }
+        let process = self.process_of(id);
+        let Some(node) = self.nodes.get_mut(&id).filter(|node| node.is_running) else { return Ok(()) };
+        node.host.execute(Request::Signal { process, signal }).await?;
+        (node.is_running, node.is_paused) = (signal != Signal::Kill, signal == Signal::Pause);
+        node.was_killed |= signal == Signal::Kill;
         Ok(())
     }
 
@@ -163,9 +173,9 @@ impl<'a> Cluster<'a> {
         self.nodes.iter().filter(|(_, node)| node.is_running).map(|(id, _)| *id).collect()
     }
 
-    /// Returns the id of a node that the case names. The plan's check has made sure that the node exists.
+    /// Returns the id of a node that the case names. A learner's number is its id.
     pub(super) fn id(&self, node: u64) -> u64 {
-        self.ids[node as usize - 1]
+        self.ids.get(node as usize - 1).copied().unwrap_or(node)
     }
 
     /// Returns the id of the node that gets the load.
@@ -173,37 +183,37 @@ impl<'a> Cluster<'a> {
         self.setup.case.client.map_or(self.leader, |node| self.id(node))
     }
 
-    /// Changes both directions between the selected pairs of nodes, as the case names them.
-    pub(super) fn change_links(&self, change: &Change, select: impl Fn(u64, u64) -> bool) -> Result<(), BoxError> {
-        self.change_directions(change, |from, to| select(from, to) || select(to, from))
+    /// Returns the id of the node at which changes are requested and observed: the node that gets the load, or another
+    /// node while that is stopped.
+    pub(super) fn observer(&self) -> u64 {
+        let responds = |id: &u64| self.nodes[id].is_running && !self.nodes[id].is_paused;
+        [self.client()].into_iter().chain(self.nodes.keys().copied()).find(responds).unwrap_or(self.client())
     }
 
-    /// Sets the delay of all links of these nodes, as the case names them. All other links get the case's delay.
-    pub(super) fn delay_only(&self, nodes: &[u64], delay_us: u64) -> Result<(), BoxError> {
-        for link in LinkName::among(&self.ids) {
-            let is_slow = nodes.contains(&link.from) || nodes.contains(&link.to);
-            let delay_us = if is_slow { delay_us } else { self.setup.case.delay_us(link.from, link.to) };
-            let change = Change { delay_us: Some(delay_us), ..Change::default() };
-            self.change_directions(&change, |from, to| (from, to) == (link.from, link.to))?;
+    /// Sets links, whose nodes are numbered as in the case.
+    pub(super) fn set_links(&self, links: &[Link]) -> Result<(), BoxError> {
+        for Link { from, to, faults } in links {
+            let link = LinkName::new(self.id(*from), self.id(*to)).into();
+            self.relay.as_ref().ok_or("there is no relay")?.links().change(&[link], &change_to(faults))?;
         }
         Ok(())
     }
 
-    fn change_directions(&self, change: &Change, select: impl Fn(u64, u64) -> bool) -> Result<(), BoxError> {
-        let links = LinkName::among(&self.ids).into_iter().filter(|link| select(link.from, link.to));
-        let patterns: Vec<_> = links.map(|link| LinkName::new(self.id(link.from), self.id(link.to)).into()).collect();
-        self.relay.as_ref().ok_or("there is no relay")?.links().change(&patterns, change)?;
+    /// Delays each sync of a node. With `None` they hang.
+    pub(super) fn delay_disk(&self, id: u64, delay_ms: Option<u64>) -> Result<(), BoxError> {
+        let (disk, _) = self.disks.get(&id).ok_or("the node has an ordinary disk")?;
+        match delay_ms {
+            None => disk.hang_syncs()?,
+            Some(0) => disk.end_sync_delay()?,
+            Some(ms) => disk.delay_syncs(Duration::from_millis(ms))?,
+        }
         Ok(())
     }
 
-    /// Ends partitions, an event's delays and the hanging of the disk, so that the load generator can read its keys a
-    /// last time.
+    /// Ends the faults of links and disks, so that the load generator can read its keys a last time.
     pub(super) fn heal(&self) -> Result<(), BoxError> {
-        if self.relay.is_some() {
-            self.change_links(&Change::cut(false), |_, _| true)?;
-            self.delay_only(&[], 0)?;
-        }
-        Ok(self.disk.as_ref().map_or(Ok(()), |(disk, _)| disk.end_sync_delay())?)
+        self.set_links(&self.setup.case.initial_links()?)?;
+        self.disks.keys().try_for_each(|id| self.delay_disk(*id, Some(0)))
     }
 
     /// Fails if a node has exited by itself.
@@ -227,5 +237,19 @@ impl<'a> Cluster<'a> {
         request: fn(String) -> Request,
     ) -> Result<Vec<R>, BoxError> {
         try_join_all(self.setup.hosts.all.iter().map(|host| host.request(request(self.name.clone())))).await
+    }
+}
+
+/// Returns the change that gives a link exactly these faults.
+fn change_to(faults: &Faults) -> Change {
+    Change {
+        delay_us: Some(faults.delay_us),
+        jitter_us: Some(faults.jitter_us),
+        loss: Some(faults.loss),
+        duplicate: Some(faults.duplicate),
+        reorder: Some(faults.reorder),
+        rate_bytes_per_s: Some(faults.rate_bytes_per_s),
+        queue_bytes: Some(faults.queue_bytes),
+        cut: Some(faults.cut),
     }
 }

@@ -6,18 +6,31 @@ use power_loss::library_beside;
 
 use super::cluster::{Cluster, NodeProcess, Setup};
 use crate::hosts::Start;
-use crate::plan::Protocol;
+use crate::plan::{Case, Protocol, Subject};
+use crate::programs::Programs;
 
 /// The largest quota that etcd recommends. The default of 2 GB can fill up within one point.
 const ETCD_QUOTA_BYTES: u64 = 8 << 30;
+
+/// Returns the flags that the plan gives to a node, which are all flags except its id, its addresses and its directory.
+pub(super) fn setting_flags(programs: &Programs, subject: &Subject, case: &Case, id: u64) -> Vec<String> {
+    let mut flags = Vec::new();
+    if !subject.is_etcd() {
+        flags.push(format!("--engine={}", subject.engine));
+        flags.extend(programs.option_flags(subject, case));
+        flags.extend(case.flags.iter().chain(case.node_flags.get(&id.to_string()).into_iter().flatten()).cloned());
+    }
+    flags.extend(case.engine_flags.get(&subject.engine).into_iter().flatten().chain(&subject.flags).cloned());
+    flags
+}
 
 impl Cluster<'_> {
     pub(super) fn command_of(&self, id: u64) -> Result<Start, BoxError> {
         let Setup { programs, subject, case, .. } = self.setup;
         let mut arguments = if subject.is_etcd() { self.etcd_flags(id) } else { self.service_flags(id) };
-        arguments.extend(case.engine_flags.get(&subject.engine).into_iter().flatten().chain(&subject.flags).cloned());
+        arguments.extend(setting_flags(programs, subject, case, id));
         let mut environment = Vec::new();
-        if let Some((disk, _)) = self.disk.as_ref().filter(|_| id == 1) {
+        if let Some((disk, _)) = self.disks.get(&id) {
             arguments.push(format!("--data-dir={}", disk.root().join("data").display()));
             let variables = disk.environment(&library_beside(&std::env::current_exe()?)?);
             environment.extend(variables.map(|(name, value)| (name.to_owned(), value.display().to_string())));
@@ -27,15 +40,8 @@ impl Cluster<'_> {
     }
 
     fn service_flags(&self, id: u64) -> Vec<String> {
-        let (Setup { programs, subject, case, .. }, NodeProcess { peer, http, etcd, .. }) =
-            (self.setup, &self.nodes[&id]);
-        let engine = &subject.engine;
-        let mut flags = vec![
-            format!("--engine={engine}"),
-            format!("--id={id}"),
-            format!("--listen={peer}"),
-            format!("--http={http}"),
-        ];
+        let (Setup { subject, case, .. }, NodeProcess { peer, http, etcd, .. }) = (self.setup, &self.nodes[&id]);
+        let mut flags = vec![format!("--id={id}"), format!("--listen={peer}"), format!("--http={http}")];
         flags.extend((subject.protocol_in(case) == Protocol::Etcd).then(|| format!("--etcd={etcd}")));
         flags.extend((!peer.ip().is_loopback()).then(|| "--insecure".to_owned()));
         if id > case.nodes {
@@ -45,8 +51,6 @@ impl Cluster<'_> {
             let relayed = self.relay.as_ref().and_then(|relay| relay.port(LinkName::new(id, other)));
             flags.push(format!("--peer={other}={}", relayed.unwrap_or(self.nodes[&other].peer)));
         }
-        flags.extend(programs.option_flags(subject, case));
-        flags.extend(case.flags.iter().chain(case.node_flags.get(&id.to_string()).into_iter().flatten()).cloned());
         flags
     }
 

@@ -1,21 +1,19 @@
-//! Faults and changes during a load, and the backlog that prepares them.
+//! Performs the steps of a case during a load, and writes the backlog that prepares them.
 
-use std::time::{Duration, Instant};
+use std::ops::Range;
+use std::time::Duration;
 
 use compare::BoxError;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kv_client::protocol::{MemberRequest, MembersReply, StatusReply, SwitchRequest};
-use kv_relay::Change;
+use scenario::{Action, Backlog, Change, Changes, Step};
 use serde::de::IgnoredAny;
 use serde_json::json;
-use tokio::time::{interval, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::cluster::Cluster;
+use super::load::check_leader;
 use crate::hosts::Signal;
-use crate::plan::{Backlog, Case, Event};
-
-/// With two puts of the backlog in flight, the leader is still sending a value when the event happens.
-const BACKLOG_IN_FLIGHT: usize = 2;
 
 pub(super) async fn write_backlog(backlog: Backlog, cluster: &mut Cluster<'_>) -> Result<(), BoxError> {
     let Backlog { puts, value_bytes, absent, partitioned } = backlog;
@@ -25,11 +23,12 @@ pub(super) async fn write_backlog(backlog: Backlog, cluster: &mut Cluster<'_>) -
     if let Some(id) = absent {
         cluster.signal(id, Signal::Kill).await?;
     }
-    if let Some(node) = partitioned {
-        cluster.change_links(&Change::cut(true), |one, _| one == node)?;
-    }
+    let mut links = cluster.setup.case.initial_links()?;
+    links.retain(|link| [Some(link.from), Some(link.to)].contains(&partitioned));
+    links.iter_mut().for_each(|link| link.faults.cut = true);
+    cluster.set_links(&links)?;
     let writes = stream::iter(0_usize..).map(|number| cluster.put(format!("backlog-{number}"), value_bytes));
-    writes.buffer_unordered(BACKLOG_IN_FLIGHT).take(puts).try_collect::<()>().await?;
+    writes.buffer_unordered(Backlog::IN_FLIGHT).take(puts).try_collect::<()>().await?;
     if let Some(id) = absent {
         cluster.start_node(id).await?;
         let status = cluster.wait_status(id, |status| status.leader_id == Some(cluster.leader)).await?;
@@ -40,141 +39,126 @@ pub(super) async fn write_backlog(backlog: Backlog, cluster: &mut Cluster<'_>) -
     Ok(())
 }
 
-/// Raises the delay step by step if the case's event has a ramp. Runs during the warm-up, and ends with it.
-pub(super) async fn ramp_up(cluster: &Cluster<'_>) -> Result<(), BoxError> {
-    let case = cluster.setup.case;
-    let Some(Event::Delay { nodes, delay_us, ramp: Some(ramp) }) = &case.event else { return Ok(()) };
-    let mut due = Instant::now() + Duration::from_millis(case.warmup_ms - ramp.duration_ms(*delay_us));
-    for step_us in ramp.delays_us(*delay_us) {
-        sleep_until(due.into()).await;
-        cluster.delay_only(nodes, step_us)?;
-        due += Duration::from_millis(ramp.doubling_ms);
+/// Performs the steps whose times are within `span_ms`, which begins at `began`.
+pub(super) async fn run_steps(
+    cluster: &mut Cluster<'_>,
+    steps: &[Step],
+    span_ms: Range<u64>,
+    began: Instant,
+) -> Result<Changes, BoxError> {
+    let time = |ms: u64| began + Duration::from_millis(ms.min(span_ms.end) - span_ms.start);
+    let (mut changes, mut must_check) = (Changes::default(), cluster.setup.case.leader_stays_ms());
+    for (position, step) in steps.iter().enumerate().filter(|(_, step)| span_ms.contains(&step.at_ms)) {
+        sleep_until(time(step.at_ms)).await;
+        if must_check.take_if(|ms| *ms == step.at_ms).is_some() {
+            check_leader(cluster).await?;
+        }
+        let (since, limit) = (Instant::now(), time(Step::limit_ms(steps, position, span_ms.end)));
+        match &step.action {
+            Action::Change(wanted) => {
+                let is_complete = timeout_at(limit, change(wanted, cluster)).await.ok().transpose()?.is_some();
+                changes.add(since.elapsed(), is_complete);
+            }
+            Action::MissPut(node) => match timeout_at(limit, miss_put(*node, cluster)).await {
+                Ok(outcome) => outcome?,
+                Err(_) => changes.add(since.elapsed(), false),
+            },
+            fault => perform(fault, cluster).await?,
+        }
+    }
+    Ok(changes)
+}
+
+async fn perform(fault: &Action, cluster: &mut Cluster<'_>) -> Result<(), BoxError> {
+    match *fault {
+        Action::Kill(node) => cluster.signal(cluster.id(node), Signal::Kill).await?,
+        Action::KillLeader => {
+            for node in leaders(cluster).await?.into_iter().take(1) {
+                cluster.signal(cluster.id(node), Signal::Kill).await?;
+            }
+        }
+        Action::Start(node) => cluster.start_node(cluster.id(node)).await?,
+        Action::Pause(node) => cluster.signal(cluster.id(node), Signal::Pause).await?,
+        Action::Resume(node) => cluster.signal(cluster.id(node), Signal::Resume).await?,
+        Action::Heal => {
+            cluster.signal_all(Signal::Resume).await?;
+            for id in Vec::from_iter(cluster.nodes.keys().copied()) {
+                cluster.start_node(id).await?;
+            }
+        }
+        Action::Links(ref links) => cluster.set_links(links)?,
+        Action::SlowMinority(ref minority) => cluster.set_links(&minority.links_with(leaders(cluster).await?))?,
+        Action::Disk { node, delay_ms } => cluster.delay_disk(cluster.id(node), delay_ms)?,
+        Action::MissPut(_) | Action::Change(_) => unreachable!("{fault:?} must have a time limit"),
     }
     Ok(())
 }
 
-/// Performs an event. If it is a change that the cluster must complete, waits until the client's node has seen it
-/// complete, and returns its duration. A slow minority keeps changing until the caller drops the future.
-pub(super) async fn perform(event: &Event, cluster: &mut Cluster<'_>) -> Result<Option<Duration>, BoxError> {
-    if cluster.setup.case.backlog.is_some_and(|backlog| backlog.partitioned.is_some()) {
-        cluster.heal()?;
-    }
-    match *event {
-        Event::Kill(node) => cluster.signal(cluster.id(node), Signal::Kill).await?,
-        Event::Restart { node, after_ms } => {
-            cluster.signal(cluster.id(node), Signal::Kill).await?;
-            sleep(Duration::from_millis(after_ms)).await;
-            cluster.start_node(cluster.id(node)).await?;
-        }
-        Event::Pause { node, for_ms } => {
-            cluster.signal(cluster.id(node), Signal::Pause).await?;
-            sleep(Duration::from_millis(for_ms)).await;
-            cluster.signal(cluster.id(node), Signal::Resume).await?;
-        }
-        Event::Partition { ref keep, outdated } => {
-            if let Some(node) = outdated {
-                miss_put(node, cluster).await?;
-            }
-            let is_kept = |one, other| keep.contains(&[one, other]) || keep.contains(&[other, one]);
-            cluster.change_links(&Change::cut(true), |one, other| !is_kept(one, other))?;
-        }
-        Event::Delay { ref nodes, delay_us, .. } => cluster.delay_only(nodes, delay_us)?,
-        Event::SlowMinority { delay_us, every_ms } => rotate_slow_minority(cluster, delay_us, every_ms).await?,
-        Event::HangDisk | Event::Handover | Event::Promote | Event::Remove(_) | Event::Switch => {
-            let since = Instant::now();
-            change(event, cluster).await?;
-            return Ok(Some(since.elapsed()));
+/// Returns the nodes that claim to lead, as the case names them. A paused node cannot be asked.
+async fn leaders(cluster: &Cluster<'_>) -> Result<Vec<u64>, BoxError> {
+    let mut leaders = Vec::new();
+    for node in 1..=cluster.nodes.len() as u64 {
+        if !cluster.nodes[&cluster.id(node)].is_paused && cluster.leads(cluster.id(node)).await? {
+            leaders.push(node);
         }
     }
-    Ok(None)
+    Ok(leaders)
 }
 
-async fn rotate_slow_minority(cluster: &Cluster<'_>, delay_us: u64, every_ms: u64) -> Result<(), BoxError> {
-    let (case, mut turns) = (cluster.setup.case, interval(Duration::from_millis(every_ms)));
-    for turn in 0..usize::MAX {
-        turns.tick().await;
-        let mut leaders = Vec::new();
-        for node in 1..=case.nodes {
-            if cluster.leads(cluster.id(node)).await? {
-                leaders.push(node);
-            }
+/// Requests a change, and waits until the observing node has seen it complete.
+async fn change(change: &Change, cluster: &Cluster<'_>) -> Result<(), BoxError> {
+    let (leader, observer) = (cluster.leader, cluster.observer());
+    let call =
+        async |method, path: &str, body| cluster.call::<IgnoredAny>(observer, method, path, body).await.map(drop);
+    match *change {
+        Change::NewLeader => {
+            let has_new_leader = |status: &StatusReply| status.leader_id.is_some_and(|id| id != leader);
+            cluster.wait_status(observer, has_new_leader).await.map(drop)
         }
-        cluster.delay_only(&slow_minority(case, leaders, turn), delay_us)?;
-    }
-    Ok(())
-}
-
-/// Returns the largest minority for one turn: the nodes that claim to lead, and then the other nodes in rotation.
-///
-/// The node that the case names as `client` is never chosen, because no protocol can hide that node's own delay.
-fn slow_minority(case: &Case, leaders: Vec<u64>, turn: usize) -> Vec<u64> {
-    let others: Vec<u64> =
-        (1..=case.nodes).filter(|node| !leaders.contains(node) && case.client != Some(*node)).collect();
-    let rotated = others.iter().copied().cycle().skip(turn % others.len().max(1)).take(others.len());
-    let leaders = leaders.into_iter().filter(|node| case.client != Some(*node));
-    leaders.chain(rotated).take((case.nodes as usize - 1) / 2).collect()
-}
-
-async fn change(event: &Event, cluster: &Cluster<'_>) -> Result<(), BoxError> {
-    let (leader, client) = (cluster.leader, cluster.client());
-    match *event {
-        Event::Promote => {
-            let id = cluster.setup.case.nodes + 1;
-            let request = json!(MemberRequest { id, ..MemberRequest::default() });
-            cluster.call::<IgnoredAny>(client, "POST", "/v1/members", Some(request)).await?;
+        Change::Transfer(node) => {
+            let id = cluster.id(node);
+            call("POST", &format!("/v1/leader/transfer?to={id}"), None).await?;
+            cluster.wait_status(observer, |status| status.leader_id == Some(id)).await.map(drop)
+        }
+        Change::Promote(id) => {
+            call("POST", "/v1/members", Some(json!(MemberRequest { id, ..MemberRequest::default() }))).await?;
             wait_for_vote(cluster, id, true).await
         }
-        Event::Remove(node) => {
-            let id = cluster.id(node);
-            cluster.call::<IgnoredAny>(client, "DELETE", &format!("/v1/members/{id}"), None).await?;
-            wait_for_vote(cluster, id, false).await
+        Change::Remove(node) => {
+            call("DELETE", &format!("/v1/members/{}", cluster.id(node)), None).await?;
+            wait_for_vote(cluster, cluster.id(node), false).await
         }
-        Event::Switch => {
-            let engine = if cluster.setup.subject.engine == "raft" { "paxos" } else { "raft" }.to_owned();
-            let request = json!(SwitchRequest { engine, ..SwitchRequest::default() });
-            cluster.call::<IgnoredAny>(leader, "POST", "/v1/engine", Some(request)).await?;
-            cluster.wait_status(client, |status| status.era > 0 && status.leader_id.is_some()).await.map(drop)
-        }
-        _ => {
-            cluster.disk.as_ref().map(|(disk, _)| disk.hang_syncs()).transpose()?;
-            let has_new_leader = |status: &StatusReply| status.leader_id.is_some_and(|id| id != leader);
-            cluster.wait_status(client, has_new_leader).await.map(drop)
+        Change::Switch(ref engine) => {
+            let before = cluster.wait_status(observer, |_| true).await?;
+            let request = json!(SwitchRequest { engine: engine.clone(), ..SwitchRequest::default() });
+            cluster
+                .call::<IgnoredAny>(before.leader_id.unwrap_or(observer), "POST", "/v1/engine", Some(request))
+                .await?;
+            cluster
+                .wait_status(observer, |status| status.era > before.era && status.leader_id.is_some())
+                .await
+                .map(drop)
         }
     }
 }
 
-/// Waits until the client's node knows whether a node votes, and no change is in progress.
+/// Waits until the observing node knows whether a node votes, and no change is in progress.
 async fn wait_for_vote(cluster: &Cluster<'_>, id: u64, votes: bool) -> Result<(), BoxError> {
     let check = async || {
-        let reply: MembersReply = cluster.call(cluster.client(), "GET", "/v1/members", None).await?;
+        let reply: MembersReply = cluster.call(cluster.observer(), "GET", "/v1/members", None).await?;
         let is_voter = reply.members.iter().any(|member| member.id == id && member.voter);
         Ok((!reply.changing && is_voter == votes).then_some(()))
     };
     cluster.wait(check).await
 }
 
-/// Partitions a node from the leader, and waits until all other nodes have a longer log.
+/// Writes a key, and waits until all nodes but one, which is cut off from the leader, have a longer log.
 async fn miss_put(node: u64, cluster: &Cluster<'_>) -> Result<(), BoxError> {
-    let (leader, outdated) = (cluster.setup.case.leader.unwrap_or(1), cluster.id(node));
-    cluster.change_links(&Change::cut(true), |one, other| (one, other) == (leader, node))?;
+    let outdated = cluster.id(node);
     cluster.put("missed".to_owned(), 0).await?;
     let last_index = cluster.wait_status(outdated, |_| true).await?.last_index;
     for id in cluster.running().into_iter().filter(|id| *id != outdated) {
         cluster.wait_status(id, |status| status.last_index > last_index).await?;
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_slow_minority_follows_the_leader_rotates_and_spares_the_client() {
-        let case = Case { nodes: 5, client: Some(2), ..Case::default() };
-        assert_eq!([0, 1, 2, 3].map(|turn| slow_minority(&case, vec![1], turn)), [[1, 3], [1, 4], [1, 5], [1, 3]]);
-        assert_eq!(slow_minority(&case, vec![4], 0), [4, 1]);
-        assert_eq!(slow_minority(&case, vec![2], 3), [5, 1]);
-        assert_eq!(slow_minority(&Case { client: None, ..case }, vec![2], 0), [2, 1]);
-    }
 }

@@ -32,6 +32,8 @@ pub(super) struct Report {
     pub connections: u64,
     /// The failed operations, by kind of operation.
     pub failed_kinds: BTreeMap<String, u64>,
+    /// The failed operations, by kind of error.
+    pub errors: BTreeMap<String, u64>,
     /// The latencies of the successful operations that began within the window, by kind: microseconds and count.
     pub histograms: BTreeMap<String, Vec<(u64, u64)>>,
     pub pause_us_max: u64,
@@ -64,13 +66,18 @@ pub(super) struct Generators<'a> {
 impl<'a> Generators<'a> {
     /// Starts the generators, and waits until they have connected and written their keys.
     pub(super) async fn start(cluster: &Cluster<'a>) -> Result<Generators<'a>, BoxError> {
-        let (Setup { subject, case, seed, .. }, hosts) = (cluster.setup, hosts_of(cluster));
+        let Setup { subject, case, seed, .. } = cluster.setup;
+        let regions = case.client_regions().into_iter().map(|(_, node)| cluster.id(node));
+        let mut places: Vec<_> = regions.map(|id| (cluster.setup.hosts.of_node(id), Some(id))).collect();
+        if places.is_empty() {
+            places.extend(hosts_of(cluster).into_iter().map(|host| (host, case.client.map(|_| cluster.client()))));
+        }
         let mut generators = Generators { processes: Vec::new(), has_history: has_history(case) };
-        for (number, host) in (0..).zip(hosts.iter().copied()) {
-            let mut flags = ["--supervised", "--histograms"].map(String::from).to_vec();
+        for (number, (host, node)) in (0..).zip(places.iter().copied()) {
+            let mut flags = vec!["--supervised".to_owned()];
             flags.extend(case.spread.then(|| "--spread".to_owned()));
-            flags.extend(load_flags(case, number, hosts.len() as u64, seed));
-            let target = Target { protocol: subject.protocol_in(case), node: case.client.map(|_| cluster.client()) };
+            flags.extend(load_flags(case, number, places.len() as u64, seed));
+            let target = Target { protocol: subject.protocol_in(case), node };
             generators
                 .processes
                 .push((host, start_bench(cluster, host, &format!("load{number}"), target, flags).await?));
@@ -202,7 +209,7 @@ fn has_history(case: &Case) -> bool {
 }
 
 /// Returns the flags that describe the load of generator `number` of `count`.
-fn load_flags(case: &Case, number: u64, count: u64, seed: u64) -> Vec<String> {
+pub(super) fn load_flags(case: &Case, number: u64, count: u64, seed: u64) -> Vec<String> {
     let share = |total: u64| share(total, number, count).to_string();
     let values = [
         ("watchers", case.watchers.map(share)),
@@ -217,13 +224,13 @@ fn load_flags(case: &Case, number: u64, count: u64, seed: u64) -> Vec<String> {
         ("seed", Some((seed * count + number).to_string())),
         ("warmup", Some((case.warmup_ms as f64 / 1000.0).to_string())),
         ("duration", Some((case.window_ms as f64 / 1000.0).to_string())),
-        ("timeline-ms", case.event.as_ref().map(|_| INTERVAL_MS.to_string())),
+        ("timeline-ms", case.has_timeline().then(|| INTERVAL_MS.to_string())),
         ("history", has_history(case).then(|| HISTORY_FILE.to_owned())),
         ("history-keys", has_history(case).then(|| case.history_keys.to_string())),
     ];
     let flags = values.into_iter().filter_map(|(flag, value)| Some(format!("--{flag}={}", value?)));
     let flags = flags.chain(store_flags(case, number, count)).chain(is_checked(case).then(|| "--check".to_owned()));
-    flags.chain(case.load_flags.iter().cloned()).collect()
+    flags.chain(["--histograms".to_owned()]).chain(case.load_flags.iter().cloned()).collect()
 }
 
 /// Returns the flags that the load and the aging of generator `number` of `count` have in common.

@@ -8,11 +8,11 @@
 //! All times of operations come from the generators' clocks. This process only follows their phases.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use compare::BoxError;
 use compare::machine::ProcessUse;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use scenario::Changes;
+use tokio::time::Instant;
 
 use super::cluster::Cluster;
 use super::generator::Generators;
@@ -21,10 +21,10 @@ use super::metrics::{Metrics, growth};
 use super::{event, leader_cpu};
 use crate::figure::{Figure, Figures};
 use crate::hosts::Usage;
-use crate::plan::{Case, Event};
+use crate::plan::Case;
 use crate::results::Point;
 
-const LEADERSHIP_MOVED: &str =
+pub(super) const LEADERSHIP_MOVED: &str =
     "leadership moved by itself; lower the load, raise the election timeout, or set leader_may_move";
 
 pub(super) async fn measure(cluster: &mut Cluster<'_>) -> Result<Point, BoxError> {
@@ -32,35 +32,42 @@ pub(super) async fn measure(cluster: &mut Cluster<'_>) -> Result<Point, BoxError
     if let Some(backlog) = case.backlog {
         event::write_backlog(backlog, cluster).await?;
     }
-    tokio::try_join!(generators.warm_up(), event::ramp_up(cluster))?;
+    cluster.nodes.values_mut().for_each(|node| node.was_killed = false);
+    let (steps, end_ms) =
+        (case.steps(&cluster.setup.subject.engine, cluster.setup.seed)?, case.warmup_ms + case.window_ms);
+    tokio::try_join!(generators.warm_up(), event::run_steps(cluster, &steps, 0..case.warmup_ms, Instant::now()))?;
     let began = Instant::now();
     let before = Reading::take(cluster, cluster.running()).await?;
-    let event_figures = run_event(cluster, began).await?;
+    let changes = event::run_steps(cluster, &steps, case.warmup_ms..end_ms, began).await?;
     generators.wait_for_end_of_window().await?;
-    // A node that the event has killed has lost its counters.
-    let killed = match case.event {
-        Some(Event::Kill(node) | Event::Restart { node, .. }) => Some(cluster.id(node)),
-        _ => None,
-    };
-    let after =
-        Reading::take(cluster, cluster.running().into_iter().filter(|id| Some(*id) != killed).collect()).await?;
-    if case.event.is_none() {
+    let survivors: Vec<u64> = cluster.nodes.iter().filter(|(_, node)| !node.was_killed).map(|(id, _)| *id).collect();
+    let has_killed = survivors.len() < cluster.nodes.len();
+    let after = Reading::take(cluster, survivors).await?;
+    if case.leader_stays_ms() == Some(end_ms) {
         check_leader(cluster).await?;
     }
     cluster.heal()?;
-    let mut point = summarize(case, generators.finish().await?)?;
+    let mut point = summarize(case, &generators.finish().await?)?;
     cluster.check_running().await?;
     // The costs of the remaining nodes are not those of the cluster.
-    let operations = Some(point.figures[&Figure::Operations]).filter(|count| *count > 0.0 && killed.is_none());
+    let operations = Some(point.figures[&Figure::Operations]).filter(|count| *count > 0.0 && !has_killed);
     after.add_costs(&mut point, &before, operations);
     point.figures.extend(disk_bytes_per_byte_put(case, &point).map(|ratio| (Figure::DiskBytesPerBytePut, ratio)));
-    point.figures.extend(event_figures);
-    // The same node may have been elected again.
-    let has_new_leader = point.figures.get(&Figure::NewLeaders).is_some_and(|count| *count > 0.0);
-    if has_new_leader && case.event.is_none() && !case.leader_may_move {
-        return Err(LEADERSHIP_MOVED.into());
-    }
+    let engine_us = point.leader_threads.get("main").zip(operations).map(|(main, count)| main.total_us * count);
+    let engine_us = engine_us.filter(|_| !cluster.setup.subject.is_etcd());
+    point.figures.extend(engine_us.map(|us| (Figure::EngineBusyShare, us / (case.window_ms * 1000) as f64)));
+    add_event_figures(case, &mut point, changes)?;
     Ok(point)
+}
+
+/// Adds the figures of the changes and of the new leaders. Fails if there was a new leader without a reason.
+pub(super) fn add_event_figures(case: &Case, point: &mut Point, changes: Changes) -> Result<(), BoxError> {
+    point.figures.extend(changes.longest_us.map(|us| (Figure::ChangeUs, us as f64)));
+    point.figures.extend(changes.is_incomplete.then_some((Figure::Unrecovered, 1.0)));
+    let Some(new_leaders) = point.figures.get(&Figure::NewLeaders).copied() else { return Ok(()) };
+    point.figures.insert(Figure::NewLeadersPerHour, new_leaders * 3_600_000.0 / case.window_ms as f64);
+    // The same node may have been elected again.
+    if new_leaders > 0.0 && !case.has_faults() && !case.leader_may_move { Err(LEADERSHIP_MOVED.into()) } else { Ok(()) }
 }
 
 /// Returns the disk output of all nodes per byte of the values that were put. Returns `None` if there was no put, or if
@@ -70,21 +77,6 @@ fn disk_bytes_per_byte_put(case: &Case, point: &Point) -> Option<f64> {
         ["put", "rmw"].iter().filter_map(|kind| point.histograms.get(*kind)).flat_map(|it| it.values()).sum();
     let disk_bytes = point.figures.get(&Figure::DiskBytesPerOperation)? * point.figures[&Figure::Operations];
     Some(disk_bytes / (puts as f64 * case.fixed_value_bytes() as f64)).filter(|ratio| ratio.is_finite())
-}
-
-/// Performs the event of the case, if it has one, in the window that began at `began`.
-async fn run_event(cluster: &mut Cluster<'_>, began: Instant) -> Result<Figures, BoxError> {
-    let case = cluster.setup.case;
-    let Some(event) = &case.event else { return Ok(Figures::new()) };
-    let [at, end] = [case.event_at_ms, case.window_ms].map(|ms| began + Duration::from_millis(ms));
-    sleep_until(at).await;
-    check_leader(cluster).await?;
-    let change = |took: Duration| (Figure::ChangeUs, took.as_micros() as f64);
-    match timeout_at(end, event::perform(event, cluster)).await {
-        Ok(took) => Ok(took?.map(change).into_iter().collect()),
-        Err(_) if event.delays_links() => Ok(Figures::new()),
-        Err(_) => Ok(Figures::from([change(end - at), (Figure::Unrecovered, 1.0)])),
-    }
 }
 
 /// Fails if the first leader no longer leads, unless the case allows that.

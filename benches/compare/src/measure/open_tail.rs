@@ -25,7 +25,7 @@ use crate::figure::{Figure, Figures};
 use crate::hosts::Signal;
 use crate::plan::OpenTail;
 
-const VALUE_BYTES: usize = 256;
+const VALUE_BYTES: usize = OpenTail::VALUE_BYTES;
 /// The number of requests that wait at the leader together. They fit in the backlog of its listener.
 const BURST: u64 = 100;
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(20);

@@ -55,7 +55,7 @@ impl<'a> Round<'a> {
         failures: &mut Vec<FailedPoint>,
     ) -> Result<Vec<Point>, BoxError> {
         let (subjects, mut points) = (in_order(Vec::from_iter(self.subjects), self.number), Vec::new());
-        for cases in self.plan.cases.chunk_by(Case::shares_cluster_with) {
+        for cases in self.plan.cases.chunk_by(Case::shares_cluster_with).filter(|cases| cases[0].derived.is_none()) {
             // Every case measures the baseline, so the list is not empty.
             let subjects: Vec<&Subject> = subjects.iter().copied().filter(|it| cases[0].measures(&it.name)).collect();
             for together in subjects.chunks(if self.plan.concurrent { subjects.len() } else { 1 }) {
@@ -126,44 +126,30 @@ impl<'a> Round<'a> {
         let mut points = Vec::new();
         for case in cases {
             cluster.setup.case = case;
-            points.push(self.measure_point(cluster, apiserver.as_ref()).await?);
+            points.extend(self.measure_point(cluster, apiserver.as_ref()).await?);
         }
         Ok(points)
     }
 
-    async fn measure_point(&self, cluster: &mut Cluster<'_>, apiserver: Option<&Apiserver>) -> Result<Point, BoxError> {
+    async fn measure_point(
+        &self,
+        cluster: &mut Cluster<'_>,
+        apiserver: Option<&Apiserver>,
+    ) -> Result<Vec<Point>, BoxError> {
         let Setup { subject, case, .. } = cluster.setup;
-        let mut point = match (&case.open_tail, case.ranges, case.kubernetes.zip(apiserver)) {
+        let point = match (&case.open_tail, case.ranges, case.kubernetes.zip(apiserver)) {
             (Some(tail), ..) => Point { figures: open_tail::measure(tail, cluster).await?, ..Point::default() },
             (_, Some(load), _) => ranges::measure(load, cluster).await?,
             (.., Some((load, apiserver))) => kubernetes::measure(load, cluster, apiserver).await?,
             (None, None, None) => load::measure(cluster).await?,
         };
-        (point.subject, point.case) = (subject.name.clone(), case.name.clone());
-        point.figures.values_mut().for_each(|value| *value = (*value * 1e5).round() / 1e5);
-        let figure = self.plan.primary_figure();
-        match point.figures.get(&figure) {
-            _ if point.is_cut_off(figure) => eprintln!("  {}, {}: did not recover", case.name, subject.name),
-            Some(_) => eprintln!("  {}, {}: {}", case.name, subject.name, self.main_figures(&point)),
-            None if case != self.plan.primary_case() => {}
-            None => return Err(format!("this case has no figure {}; choose another primary", figure.name()).into()),
-        }
-        Ok(point)
-    }
-
-    /// Formats the primary figure of a point, and then the plan's first other figures.
-    fn main_figures(&self, point: &Point) -> String {
-        let primary = self.plan.primary_figure();
-        let others =
-            self.plan.figures.iter().copied().filter(|figure| *figure != primary && !point.is_cut_off(*figure));
-        let show = |figure: Figure| Some(format!("{} {}", figure.label(), figure.show(*point.figures.get(&figure)?)));
-        [primary].into_iter().chain(others).filter_map(show).take(PRINTED_FIGURES_MAX).collect::<Vec<_>>().join(", ")
+        name_points(self.plan, case, subject, point, true)
     }
 
     /// Reports a failure, and saves the logs of the cluster.
     async fn on_failure(&self, cluster: &Cluster<'_>, error: &BoxError) -> FailedPoint {
-        let (subject, case) = (cluster.setup.subject.name.clone(), cluster.setup.case.name.clone());
-        eprintln!("  {subject} failed in \"{case}\": {error}");
+        let Setup { subject, case, .. } = cluster.setup;
+        eprintln!("  {} failed in \"{}\": {error}", subject.name, case.name);
         let directory = self.out.join("failed").join(format!("{}-{}", self.name, cluster.name));
         let save = async {
             fs::create_dir_all(&directory)?;
@@ -176,14 +162,43 @@ impl<'a> Round<'a> {
             Ok(()) => eprintln!("  its logs are in {}", directory.display()),
             Err(error) => eprintln!("  its logs cannot be saved: {error}"),
         }
-        FailedPoint {
-            round: self.number,
-            subject,
-            case,
-            error: error.to_string(),
-            is_violation: error.is::<Violation>(),
-        }
+        FailedPoint::new(self.number, subject, case, error, error.is::<Violation>())
     }
+}
+
+/// Returns a measured point and the points of its regions, with their names. With `prints`, shows its main figures.
+pub(super) fn name_points(
+    plan: &Plan,
+    case: &Case,
+    subject: &Subject,
+    mut point: Point,
+    prints: bool,
+) -> Result<Vec<Point>, BoxError> {
+    let figure = plan.primary_figure();
+    let figures = match point.figures.get(&figure) {
+        _ if point.is_cut_off(figure) => Some("did not recover".to_owned()),
+        Some(_) => Some(main_figures(plan, &point)),
+        None if case != plan.primary_case() => None,
+        None => return Err(format!("this case has no figure {}; choose another primary", figure.name()).into()),
+    };
+    if let Some(figures) = figures.filter(|_| prints) {
+        eprintln!("  {}, {}: {figures}", case.name, subject.name);
+    }
+    let derived = plan.cases.iter().filter(|it| it.derived.as_ref().is_some_and(|derived| derived.case == case.name));
+    let regions = derived.zip(std::mem::take(&mut point.regions));
+    let named = [(case, point)].into_iter().chain(regions).map(|(case, mut point)| {
+        point.figures.values_mut().for_each(|value| *value = (*value * 1e5).round() / 1e5);
+        Point { subject: subject.name.clone(), case: case.name.clone(), ..point }
+    });
+    Ok(named.collect())
+}
+
+/// Formats the primary figure of a point, and then the plan's first other figures.
+fn main_figures(plan: &Plan, point: &Point) -> String {
+    let primary = plan.primary_figure();
+    let others = plan.figures.iter().copied().filter(|figure| *figure != primary && !point.is_cut_off(*figure));
+    let show = |figure: Figure| Some(format!("{} {}", figure.label(), figure.show(*point.figures.get(&figure)?)));
+    [primary].into_iter().chain(others).filter_map(show).take(PRINTED_FIGURES_MAX).collect::<Vec<_>>().join(", ")
 }
 
 async fn within<T>(

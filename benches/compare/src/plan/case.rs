@@ -3,14 +3,24 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use consensus_api::MEMBERS_MAX;
 use kv_client::protocol::OptionValueReply;
-use kv_relay::Change;
+use scenario::{Backlog, OpenTail, Protocol};
 use serde::{Deserialize, Serialize};
 
+use super::event::{Event, LinkFaults, RandomFault, RandomFaults, TimedEvent};
+use super::regions::{Derived, Region};
 use super::{Kubernetes, Ranges, Subject};
 use crate::figure::Figure;
 
+pub(super) const NAME_DEFAULT: &str = "default";
 const TIME_MS_MAX: u64 = 3_600_000;
+const SIMULATED_WINDOW_MS_MAX: u64 = 24 * TIME_MS_MAX;
+/// The longest window whose course is recorded.
+const TIMELINE_MS_MAX: u64 = 120_000;
+const REAL_NODES_MAX: u64 = 9;
+/// The maximum expected number of random faults of one kind, and of the turns of a slow minority.
+const REPEATS_MAX: u64 = 100_000;
 const AGED_PUTS_MAX: u64 = 1_000_000_000;
 /// The smallest MTU of IPv6, which also fits QUIC's smallest datagram.
 const MTU_BYTES_MIN: u16 = 1280;
@@ -23,6 +33,8 @@ const TAIL_ENTRIES_MAX: u64 = 16_384;
 pub(crate) struct Case {
     pub name: String,
     pub swept: Option<Swept>,
+    /// Set if the case only reports the clients of one region of another case.
+    pub derived: Option<Derived>,
     /// The names of the subjects that are not measured in this case.
     pub without: Vec<String>,
 
@@ -37,7 +49,8 @@ pub(crate) struct Case {
     pub flags: Vec<String>,
     pub engine_flags: BTreeMap<String, Vec<String>>,
     pub node_flags: BTreeMap<String, Vec<String>>,
-    /// The link faults, applied in order. If there are none, no relay is used.
+    pub regions: Vec<Region>,
+    /// The link faults, applied in order after the delays of the regions.
     pub links: Vec<LinkFaults>,
     /// The MTU of the network of the nodes and the clients. If unset, they use the machine's network.
     pub mtu_bytes: Option<u16>,
@@ -67,6 +80,8 @@ pub(crate) struct Case {
     pub history_keys: u64,
     /// The time after which an operation fails.
     pub timeout_ms: u64,
+    /// The latency above which an operation counts for the figure `slow_share`.
+    pub latency_bound_ms: Option<u64>,
     /// Further flags of `kv-service bench`.
     pub load_flags: Vec<String>,
     pub warmup_ms: u64,
@@ -79,6 +94,9 @@ pub(crate) struct Case {
     pub event: Option<Event>,
     /// The time of the event, counted from the start of the window.
     pub event_at_ms: u64,
+    /// Further events.
+    pub timeline: Vec<TimedEvent>,
+    pub random_faults: Vec<RandomFaults>,
     /// Measures an election instead of a load.
     pub open_tail: Option<OpenTail>,
 }
@@ -86,8 +104,13 @@ pub(crate) struct Case {
 impl Default for Case {
     fn default() -> Case {
         Case {
-            name: "default".to_owned(),
+            name: NAME_DEFAULT.to_owned(),
             swept: None,
+            derived: None,
+            regions: Vec::new(),
+            latency_bound_ms: None,
+            timeline: Vec::new(),
+            random_faults: Vec::new(),
             without: Vec::new(),
             nodes: 3,
             leader: None,
@@ -154,159 +177,84 @@ impl fmt::Display for Scalar {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Protocol {
-    Native,
-    Http,
-    Etcd,
-}
-
-impl Protocol {
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Protocol::Native => "native",
-            Protocol::Http => "http",
-            Protocol::Etcd => "etcd",
-        }
-    }
-}
-
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct LinkFaults {
-    /// Selects both directions between two groups of nodes. By default all links are selected.
-    pub between: Option<[Vec<u64>; 2]>,
-    /// Selects only the direction towards this node.
-    pub into: Option<u64>,
-    pub faults: Change,
-}
-
-impl LinkFaults {
-    /// Returns whether the faults apply to the direction from one node to another.
-    pub(crate) fn selects(&self, from: u64, to: u64) -> bool {
-        let joins = |one, other| {
-            self.between.as_ref().is_none_or(|[here, there]| here.contains(&one) && there.contains(&other))
-        };
-        (joins(from, to) || joins(to, from)) && self.into.is_none_or(|node| node == to)
-    }
-}
-
-/// Puts that the leader receives just before the load, so that followers lag when the event happens.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Backlog {
-    /// The number of puts that are acknowledged before the load begins. Each put is one entry.
-    pub puts: usize,
-    pub value_bytes: usize,
-    /// A follower that is down during the puts. The load begins as soon as this follower hears the leader again.
-    pub absent: Option<u64>,
-    /// A follower that is partitioned from all other nodes until the event.
-    pub partitioned: Option<u64>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub(crate) enum Event {
-    /// Kills a node with `kill -9`.
-    Kill(u64),
-    /// Kills a node, and starts it again.
-    Restart {
-        node: u64,
-        after_ms: u64,
-    },
-    /// Pauses a node with `SIGSTOP`.
-    Pause {
-        node: u64,
-        for_ms: u64,
-    },
-    /// Cuts all links except those between these pairs of nodes. Before that, `outdated` misses a put.
-    Partition {
-        keep: Vec<[u64; 2]>,
-        outdated: Option<u64>,
-    },
-    /// Sets the delay of all links of these nodes, in each direction, until the end of the window.
-    Delay {
-        nodes: Vec<u64>,
-        delay_us: u64,
-        ramp: Option<Ramp>,
-    },
-    /// Delays the links of a minority that includes the current leader, and chooses a new minority every `every_ms`.
-    SlowMinority {
-        delay_us: u64,
-        every_ms: u64,
-    },
-    /// The leader's syncs hang. Lasts until another node leads.
-    HangDisk,
-    /// The leader transfers its leadership by itself. Lasts until another node leads.
-    Handover,
-    /// A learner that has caught up becomes a voter.
-    Promote,
-    Remove(u64),
-    /// Switches from Raft to Multi-Paxos, and from any other engine to Raft.
-    Switch,
-}
-
-/// The growth of a delay. It takes place at the end of the warm-up, so the window measures only the final delay.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Ramp {
-    pub from_us: u64,
-    /// The time after which the delay doubles.
-    pub doubling_ms: u64,
-}
-
-impl Ramp {
-    /// Returns the delays that precede `to_us`, each of which lasts `doubling_ms`.
-    pub(crate) fn delays_us(self, to_us: u64) -> impl Iterator<Item = u64> {
-        std::iter::successors(Some(self.from_us.max(1)), |us| us.checked_mul(2)).take_while(move |us| *us < to_us)
-    }
-
-    pub(crate) fn duration_ms(self, to_us: u64) -> u64 {
-        self.doubling_ms.saturating_mul(self.delays_us(to_us).count() as u64)
-    }
-}
-
-impl Event {
-    /// Returns whether the event delays links until the end of the window. The figures then describe the service during
-    /// the fault, so no recovery is expected.
-    pub(crate) fn delays_links(&self) -> bool {
-        matches!(self, Event::Delay { .. } | Event::SlowMinority { .. })
-    }
-}
-
-/// Entries that the leader has sent, and that no node knows to be committed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct OpenTail {
-    pub entries: u64,
-    pub puts_per_entry: u64,
-    /// The followers that receive none of the entries.
-    #[serde(default)]
-    pub missed_by: Vec<u64>,
-}
-
 impl Case {
     /// Returns whether the subject with this name is measured in this case.
     pub(crate) fn measures(&self, subject: &str) -> bool {
         !self.without.iter().any(|name| name == subject)
     }
 
-    /// Returns the delay that `links` gives to the direction from one node to another.
-    pub(crate) fn delay_us(&self, from: u64, to: u64) -> u64 {
-        self.links.iter().rev().filter(|link| link.selects(from, to)).find_map(|link| link.faults.delay_us).unwrap_or(0)
+    /// Returns the events with their times since the start of the window, in order.
+    pub(crate) fn events(&self) -> Vec<(u64, &Event)> {
+        let timeline = self.timeline.iter().map(|item| (item.at_ms, &item.event));
+        let mut events: Vec<_> = self.event.iter().map(|event| (self.event_at_ms, event)).chain(timeline).collect();
+        events.sort_by_key(|(at_ms, _)| *at_ms);
+        events
+    }
+
+    fn has_event(&self, is_wanted: impl Fn(&Event) -> bool) -> bool {
+        self.events().into_iter().any(|(_, event)| is_wanted(event))
+    }
+
+    /// Returns whether the case has events or random faults.
+    pub(crate) fn has_faults(&self) -> bool {
+        self.has_event(|_| true) || !self.random_faults.is_empty()
+    }
+
+    /// Returns whether the cluster should serve steadily at the end of the window, although it has had events.
+    pub(crate) fn expects_recovery(&self) -> bool {
+        self.events().last().is_some_and(|(_, event)| !event.is_lasting())
+    }
+
+    /// Returns whether the report shows the course of the window.
+    pub(crate) fn has_timeline(&self) -> bool {
+        self.has_faults() && self.window_ms <= TIMELINE_MS_MAX
+    }
+
+    /// Returns the time since the start of the warm-up at which the first leader must still lead, if any.
+    pub(crate) fn leader_stays_ms(&self) -> Option<u64> {
+        let until_ms = self.events().first().map_or(self.window_ms, |(at_ms, _)| *at_ms);
+        (!self.leader_may_move && self.random_faults.is_empty()).then_some(self.warmup_ms + until_ms)
+    }
+
+    /// Returns the number of learners, whose ids follow those of the founders.
+    pub(crate) fn learners(&self) -> u64 {
+        self.events().into_iter().filter(|(_, event)| **event == Event::Promote).count() as u64
+    }
+
+    /// Returns whether the links have faults at any time.
+    pub(crate) fn needs_relay(&self) -> bool {
+        !(self.links.is_empty() && self.regions.is_empty() && self.open_tail.is_none())
+            || self.has_event(Event::changes_links)
+            || self.random_faults.iter().any(|it| matches!(it.fault, RandomFault::Links(_)))
+            || self.backlog.is_some_and(|backlog| backlog.partitioned.is_some())
+    }
+
+    /// Returns whether the disk of this node may slow down or hang.
+    pub(crate) fn has_faulty_disk(&self, node: u64) -> bool {
+        self.has_event(|event| matches!(event, Event::SlowDisk { node: slow, .. } if *slow == node))
+            || (node == 1 && self.has_event(|event| *event == Event::HangDisk))
+            || self.random_faults.iter().any(|it| matches!(it.fault, RandomFault::SlowDisk { .. }))
+    }
+
+    pub(crate) fn needs_disks(&self) -> bool {
+        (1..=self.nodes).any(|node| self.has_faulty_disk(node))
     }
 
     /// Returns whether the case needs the relay, the simulated disk, a network namespace or a load that runs on this
     /// process's machine.
     pub(crate) fn needs_one_machine(&self) -> bool {
-        !self.links.is_empty() || self.event == Some(Event::HangDisk) || self.mtu_bytes.is_some() || self.has_own_load()
+        self.needs_relay() || self.needs_disks() || self.mtu_bytes.is_some() || self.has_own_load()
+    }
+
+    /// Returns whether the case is too large or too long for real processes.
+    pub(crate) fn needs_simulation(&self) -> bool {
+        self.nodes > REAL_NODES_MAX || self.window_ms > TIME_MS_MAX
     }
 
     /// Returns whether a cluster of this case serves all rounds, so that it is aged only once. An event may leave the
     /// cluster unfit for another load.
     pub(crate) fn keeps_cluster(&self) -> bool {
-        self.aged_puts > 0 && self.event.is_none()
+        self.aged_puts > 0 && !self.has_faults()
     }
 
     /// Returns whether the next case runs on the same cluster: both need the same nodes and the same preparation, which
@@ -335,7 +283,8 @@ impl Case {
     pub(super) fn default_figures(&self) -> Vec<Figure> {
         match self {
             Case { open_tail: Some(_), .. } => vec![Figure::FirstPutUs, Figure::MovedBytes, Figure::RewrittenEntries],
-            Case { event: Some(_), .. } => vec![Figure::PauseUs, Figure::P99Us],
+            Case { latency_bound_ms: Some(_), .. } => vec![Figure::SlowShare, Figure::P99Us],
+            _ if self.has_faults() => vec![Figure::PauseUs, Figure::P99Us],
             // Below saturation, an open loop has the same throughput with every subject.
             Case { rate_per_s: Some(_), .. } => vec![Figure::P50Us, Figure::P99Us, Figure::ThroughputPerS],
             _ => vec![Figure::ThroughputPerS, Figure::P50Us, Figure::P99Us],
@@ -344,30 +293,34 @@ impl Case {
 
     /// Fails with the remedy if this subject cannot be measured in this case.
     pub(super) fn check(&self, subject: &Subject) -> Result<(), &'static str> {
-        let rules = self.cluster_rules().into_iter().chain(self.load_rules(subject)).chain(self.fault_rules(subject));
-        let mut rules = rules.chain(self.own_load_rules(subject));
-        rules.try_for_each(|(holds, remedy)| if holds { Ok(()) } else { Err(remedy) })
+        let check = |(holds, remedy)| if holds { Ok(()) } else { Err(remedy) };
+        // The other rules calculate with the numbers that these rules bound.
+        self.cluster_rules().into_iter().chain(self.load_rules(subject)).try_for_each(check)?;
+        let rules = self.fault_rules(subject).into_iter().chain(self.region_rules());
+        rules.chain(self.own_load_rules(subject)).try_for_each(check)
     }
 
     fn cluster_rules(&self) -> [(bool, &'static str); 8] {
         let is_node = |id: &u64| (1..=self.nodes).contains(id);
-        let is_id = |id: &String| id.parse().is_ok_and(|id: u64| (1..=self.nodes + 1).contains(&id));
+        let is_id = |id: &String| {
+            id.parse().is_ok_and(|id: u64| (1..=self.nodes.saturating_add(self.learners().max(1))).contains(&id))
+        };
         let has_bench_load = !self.has_own_load() && self.open_tail.is_none();
         [
-            ((1..=9).contains(&self.nodes), "set nodes to 1 to 9"),
+            ((1..=MEMBERS_MAX as u64).contains(&self.nodes), "set nodes to 1 to 32"),
             (self.named_nodes().iter().all(is_node), "name only nodes from 1 to the number of nodes"),
             (self.node_flags.keys().all(is_id), "give node_flags the ids of nodes"),
             (self.mtu_bytes.is_none_or(|bytes| bytes >= MTU_BYTES_MIN), "set mtu_bytes to at least 1280"),
             // The relay and the other loads run in this process, which is outside the nodes' network namespace.
             (
-                self.mtu_bytes.is_none() || (has_bench_load && self.links.is_empty()),
-                "leave out links, open_tail, ranges and kubernetes beside mtu_bytes",
+                self.mtu_bytes.is_none() || (has_bench_load && !self.needs_relay()),
+                "leave out links, regions, open_tail, ranges and kubernetes beside mtu_bytes",
             ),
             (self.aged_puts <= AGED_PUTS_MAX, "set aged_puts to at most 1000000000"),
             (self.aged_puts == 0 || has_bench_load, "leave out open_tail, ranges and kubernetes beside aged_puts"),
             // The links are set once, by the numbers of the nodes, and those numbers follow an elected leader.
             (
-                self.aged_puts == 0 || self.links.is_empty() || self.leader.is_some(),
+                self.aged_puts == 0 || !self.needs_relay() || self.leader.is_some(),
                 "set leader beside aged_puts and links",
             ),
         ]
@@ -386,70 +339,80 @@ impl Case {
             (!self.spread || self.client.is_none(), "choose one of client and spread"),
             (!self.spread || protocol != Protocol::Native, "set protocol to \"http\" or \"etcd\" to spread the load"),
             (self.watchers.is_none() || protocol == Protocol::Etcd, "set protocol to \"etcd\" to measure watchers"),
-            (self.window_ms > 0 && self.window_ms.max(self.warmup_ms) <= TIME_MS_MAX, "use times of 1 ms to an hour"),
+            (
+                (1..=SIMULATED_WINDOW_MS_MAX).contains(&self.window_ms) && self.warmup_ms <= TIME_MS_MAX,
+                "use a window of 1 ms to a day, and a warm-up of at most an hour",
+            ),
         ]
     }
 
-    fn fault_rules(&self, subject: &Subject) -> [(bool, &'static str); 11] {
-        let (event, tail, backlog) = (self.event.as_ref(), self.open_tail.as_ref(), self.backlog.as_ref());
-        let (stopped, lasts_ms) = match event {
-            Some(Event::Restart { node, after_ms: ms } | Event::Pause { node, for_ms: ms }) => (Some(*node), *ms),
-            Some(Event::Kill(node)) => (Some(*node), 0),
-            _ => (None, 0),
-        };
-        let changes_links = event.is_some_and(|it| it.delays_links() || matches!(it, Event::Partition { .. }));
-        let needs_relay = tail.is_some() || changes_links || backlog.is_some_and(|it| it.partitioned.is_some());
-        let needs_leader = tail.is_some() || event == Some(&Event::HangDisk);
+    fn fault_rules(&self, subject: &Subject) -> [(bool, &'static str); 12] {
+        let (events, tail, backlog) = (self.events(), self.open_tail.as_ref(), self.backlog.as_ref());
+        let all = |holds: &dyn Fn(u64, &Event) -> bool| events.iter().all(|(at_ms, event)| holds(*at_ms, event));
         let is_tail = |it: &OpenTail| it.entries <= TAIL_ENTRIES_MAX && (1..=16).contains(&it.puts_per_entry);
         let is_backlog = |it: &Backlog| (1..=100_000).contains(&it.puts) && it.value_bytes <= 1 << 20;
-        let suits_etcd = self.leader.is_none() && self.links.is_empty() && backlog.is_none();
+        let is_random = |RandomFaults { every_ms, for_ms: [shortest_ms, longest_ms], .. }: &RandomFaults| {
+            (1..=*longest_ms).contains(shortest_ms)
+                && *longest_ms <= TIME_MS_MAX
+                && (self.warmup_ms + self.window_ms).checked_div(*every_ms).is_some_and(|count| count <= REPEATS_MAX)
+        };
+        let suits_etcd = self.leader.is_none() && !self.needs_relay() && !self.needs_disks() && backlog.is_none();
         [
             (tail.is_none_or(is_tail), "open at most 16384 entries, of 1 to 16 puts"),
             (
                 tail.is_none_or(|it| self.nodes >= 3 && it.missed_by.iter().all(|id| *id > 2)),
                 "let nodes 1 and 2 of at least 3 hold the tail",
             ),
-            (tail.is_none() || (event.is_none() && backlog.is_none()), "leave out event and backlog beside open_tail"),
             (
-                backlog.is_none_or(|it| is_backlog(it) && event.is_some()),
+                tail.is_none() || (!self.has_faults() && backlog.is_none()),
+                "leave out events and backlog beside open_tail",
+            ),
+            (
+                backlog.is_none_or(|it| is_backlog(it) && !events.is_empty()),
                 "give a backlog an event, and 1 to 100000 puts of at most 1 MiB",
             ),
-            (self.event_at_ms.saturating_add(lasts_ms) < self.window_ms, "raise window_ms beyond the end of the event"),
-            (stopped.is_none() || stopped != self.client, "set client to a node that keeps running"),
             (
-                !matches!(event, Some(Event::SlowMinority { every_ms, .. }) if *every_ms == 0 || self.nodes < 3),
-                "give a slow minority at least 3 nodes, and an every_ms above 0",
+                all(&|at_ms, event| at_ms.saturating_add(event.stops().map_or(0, |it| it.1)) < self.window_ms),
+                "raise window_ms beyond the end of the last event",
             ),
             (
-                !matches!(event, Some(Event::Delay { ramp: Some(ramp), delay_us, .. })
-                    if ramp.duration_ms(*delay_us) > self.warmup_ms || self.event_at_ms > 0),
-                "raise warmup_ms to the duration of the ramp, and leave out event_at_ms",
+                all(&|_, event| event.stops().is_none_or(|it| Some(it.0) != self.client)),
+                "set client to a node that keeps running",
             ),
-            (!needs_relay || !self.links.is_empty(), "set links, so that there is a relay"),
-            (!needs_leader || self.leader == Some(1), "set leader to 1"),
             (
-                !subject.is_etcd() || (suits_etcd && event.is_some() == stopped.is_some()),
-                "etcd has only the events kill, restart and pause; leave out other events, leader, links and backlog",
+                all(&|_, event| {
+                    !matches!(event, Event::SlowMinority { every_ms, .. }
+                        if self.nodes < 3 || self.window_ms.checked_div(*every_ms).is_none_or(|turns| turns > REPEATS_MAX))
+                }),
+                "give a slow minority at least 3 nodes, an every_ms above 0, and at most 100000 turns",
+            ),
+            (
+                all(&|at_ms, event| event.ramp_ms() <= self.warmup_ms.saturating_add(at_ms)),
+                "a ramp ends at the time of its event; raise warmup_ms or that time to the duration of the ramp",
+            ),
+            (
+                self.random_faults.len() <= 64 && self.random_faults.iter().all(is_random),
+                "give random faults an every_ms for at most 100000 faults, and a for_ms of [shortest, longest] from 1 ms to an hour",
+            ),
+            (self.nodes + self.learners() <= MEMBERS_MAX as u64, "promote no more nodes than make 32 members"),
+            (
+                (tail.is_none() && !self.has_event(|it| *it == Event::HangDisk)) || self.leader == Some(1),
+                "set leader to 1",
+            ),
+            (
+                !subject.is_etcd() || (suits_etcd && all(&|_, event| event.is_signal())),
+                "etcd can only be killed, restarted and paused; leave out other faults, leader, links, regions and backlog",
             ),
         ]
     }
 
-    /// Returns every node that a field names.
+    /// Returns every founder that a field names.
     fn named_nodes(&self) -> Vec<u64> {
         let mut nodes: Vec<u64> = self.client.into_iter().chain(self.leader).collect();
-        for LinkFaults { between, into, .. } in &self.links {
-            nodes.extend(between.iter().flatten().flatten().chain(into));
-        }
+        nodes.extend(self.links.iter().flat_map(LinkFaults::named_nodes));
         nodes.extend(self.backlog.iter().flat_map(|backlog| [backlog.absent, backlog.partitioned]).flatten());
         nodes.extend(self.open_tail.iter().flat_map(|tail| &tail.missed_by));
-        match &self.event {
-            Some(Event::Kill(node) | Event::Remove(node) | Event::Restart { node, .. } | Event::Pause { node, .. }) => {
-                nodes.push(*node)
-            }
-            Some(Event::Partition { keep, outdated }) => nodes.extend(keep.iter().flatten().chain(outdated)),
-            Some(Event::Delay { nodes: delayed, .. }) => nodes.extend(delayed),
-            _ => {}
-        }
+        nodes.extend(self.events().into_iter().flat_map(|(_, event)| event.named_nodes()));
         nodes
     }
 }

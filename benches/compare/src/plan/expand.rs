@@ -4,6 +4,7 @@
 //!   subjects = ["raft"]           ──▶   { name = "raft", engine = "raft" }
 //!   no cases                      ──▶   one case
 //!   [defaults]                    ──▶   the fields that a case lacks
+//!   regions, without nodes        ──▶   nodes = the number of nodes in the regions
 //!   sweep = { clients = [1, 8] }  ──▶   each case twice: "clients = 1" and "clients = 8"
 //! ```
 
@@ -28,6 +29,10 @@ pub(super) fn expand(mut plan: Table) -> Result<Table, BoxError> {
     }
     for case in &mut cases {
         *case = defaults.clone().into_iter().chain(case.clone()).collect();
+        if let Some(regions) = case.get("regions").and_then(Value::as_array).filter(|regions| !regions.is_empty()) {
+            let nodes: usize = regions.iter().filter_map(|region| Some(region.get("nodes")?.as_array()?.len())).sum();
+            case.entry("nodes").or_insert(i64::try_from(nodes)?.into());
+        }
     }
     if let Some(sweep) = plan.remove("sweep") {
         let (parameter, values) = parse_sweep(&sweep)?;

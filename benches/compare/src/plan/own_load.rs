@@ -58,7 +58,7 @@ impl Case {
             (self.ranges.is_none() || self.kubernetes.is_none(), "choose one of ranges and kubernetes"),
             (subject.protocol_in(self) == Protocol::Etcd, "set protocol to \"etcd\" for ranges or kubernetes"),
             (
-                !has_other_load && self.event.is_none() && self.open_tail.is_none(),
+                !has_other_load && !self.has_faults() && self.open_tail.is_none(),
                 "leave out events and the fields of other loads beside ranges or kubernetes",
             ),
             // A transaction of 128 such values is below etcd's request limit.

@@ -26,7 +26,9 @@ fn parse(text: &str) -> Plan {
 fn every_plan_of_the_project_has_a_question_a_method_and_sources() {
     let plans = Plan::read_all(&root().join("benches/experiments"), &[]).unwrap();
     assert!(plans["0-quick"].primary_case().is_on_curve() && plans["11-leader-kill"].rounds() >= 100);
-    for (name, plan) in plans {
+    let mut simulations = Plan::read_all(&root().join("benches/simulations"), &[]).unwrap();
+    assert!(simulations.values_mut().all(|plan| plan.rounds() >= 100 && plan.prepare_simulation().is_ok()));
+    for (name, plan) in plans.into_iter().chain(simulations) {
         assert!(!plan.question.is_empty() && !plan.method.is_empty(), "{name}");
         assert!(plan.predictions.iter().all(|claim| claim.url.is_some()), "{name}");
     }
@@ -43,7 +45,7 @@ fn the_guide_has_only_valid_plans_and_names_every_field_and_figure() {
     // The error for an unknown figure lists all figures.
     let error = serde_json::from_str::<Figure>("\"mean_us \"").unwrap_err().to_string();
     let figures = error.split('`').skip(3).step_by(2).map(str::to_owned);
-    for name in fields.chain(figures).filter(|name| name != "path" && name != "swept") {
+    for name in fields.chain(figures).filter(|name| !["path", "swept", "derived"].contains(&name.as_str())) {
         assert!(guide.contains(&format!("`{name}`")), "docs/plans.md does not explain {name}");
     }
 }
@@ -91,7 +93,41 @@ fn a_link_has_the_last_delay_that_selects_it() {
     let links = "links = [{ faults = { delay_us = 1 } }, { into = 3, faults = { delay_us = 2 } }, \
         { faults = { loss = '1%' } }]";
     let plan = parse(&PLAN.replace("nodes = 4", links));
-    assert_eq!([plan.cases[0].delay_us(1, 3), plan.cases[1].delay_us(3, 1), plan.cases[1].delay_us(1, 3)], [0, 1, 2]);
+    assert!(plan.cases[0].initial_links().unwrap().is_empty());
+    assert_eq!([delay_us(&plan.cases[1], 3, 1), delay_us(&plan.cases[1], 1, 3)], [1, 2]);
+}
+
+fn delay_us(case: &Case, from: u64, to: u64) -> u64 {
+    case.initial_links().unwrap().iter().find(|link| (link.from, link.to) == (from, to)).unwrap().faults.delay_us
+}
+
+const REGIONS: &str = "regions = [{ name = 'A', nodes = [1, 2], round_trips_ms = [0.5, 20] }, \
+    { name = 'B', nodes = [3, 4], round_trips_ms = [30, 1] }]";
+
+#[test]
+fn regions_set_the_nodes_and_the_delays_and_each_has_a_derived_case_with_the_leader_or_its_first_node() {
+    let plan = parse(&format!("subjects = ['raft']\nsweep = {{ leader = [1, 4] }}\n[defaults]\n{REGIONS}"));
+    let names: Vec<&str> = plan.cases.iter().map(|case| case.name.as_str()).collect();
+    assert_eq!(names[..4], ["leader = 1", "leader = 4", "leader = 1, clients in A", "leader = 4, clients in A"]);
+    let case = plan.primary_case();
+    assert_eq!(case.client_regions().iter().map(|(_, node)| *node).collect::<Vec<_>>(), [1, 4]);
+    assert_eq!([(1, 2), (1, 3), (3, 1), (3, 4)].map(|(from, to)| delay_us(case, from, to)), [250, 10_000, 15_000, 500]);
+    let chosen = Plan::select_cases([(String::new(), plan.clone())].into(), &[names[2].to_owned()]).unwrap();
+    assert_eq!(chosen[""].cases.len(), 3);
+}
+
+#[test]
+fn wrong_regions_are_rejected_with_the_remedy() {
+    for (right, wrong, remedy) in [
+        ("[3, 4]", "[2, 3]", "into one region"),
+        ("[30, 1]", "[30]", "for every region"),
+        ("[30, 1]", "[30, nan]", "for every region"),
+        ("'B'", "'A'", "its own name"),
+    ] {
+        let plan = format!("subjects = ['raft']\n[defaults]\n{}", REGIONS.replace(right, wrong));
+        let error = Plan::parse(&plan, &[]).unwrap_err().to_string();
+        assert!(error.contains(remedy), "{wrong}: {error}");
+    }
 }
 
 #[test]
@@ -124,7 +160,13 @@ fn a_wrong_plan_is_rejected_with_the_remedy() {
         ("nodes = 4", "client = 6", "only nodes from 1"),
         ("nodes = 4", "event = { partition = { keep = [[1, 6]] } }", "only nodes from 1"),
         ("nodes = 4", "event = { delay = { nodes = [6], delay_us = 1 } }", "only nodes from 1"),
-        ("nodes = 4", "event = { delay = { nodes = [1], delay_us = 1 } }", "set links"),
+        ("nodes = 4", "event = { delay = { nodes = [1], delay_us = 99999999 } }", "at most 60000"),
+        ("nodes = 4", "timeline = [{ at_ms = 5000, event = 'heal' }]", "raise window_ms"),
+        ("nodes = 4", "timeline = [{ at_ms = 0, event = { transfer = 6 } }]", "only nodes from 1"),
+        ("nodes = 4", "random_faults = [{ fault = 'pause', every_ms = 0, for_ms = [1, 2] }]", "an every_ms"),
+        ("nodes = 4", "random_faults = [{ fault = 'pause', every_ms = 9, for_ms = [3, 2] }]", "[shortest, longest]"),
+        ("nodes = 4", "nodes = 33", "1 to 32"),
+        ("defaults", "tradeoff = { x = { figure = 'p50_us' }, y = { figure = 'p99_us' } }\ndefaults", "no sweep has"),
         ("nodes = 4", "event = { slow-minority = { delay_us = 1, every_ms = 0 } }", "every_ms above 0"),
         ("nodes = 4", "without = ['raft']", "other than the baseline"),
         ("nodes = 4", "without = ['zab']", "name a subject"),

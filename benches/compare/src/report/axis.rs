@@ -41,6 +41,17 @@ impl Axis {
         Axis::new(&format!("{title} (logarithmic)"), unit, powers.map(|power| 10_f64.powi(power)).collect())
     }
 
+    /// Works like [`Axis::fitting`], but shows zeros at the start of a logarithmic axis, a decade below the other values.
+    pub(super) fn from_zero(title: &str, unit: Unit, values: impl Iterator<Item = f64>) -> Axis {
+        let (zeros, others): (Vec<f64>, Vec<f64>) = values.partition(|value| *value == 0.0);
+        let Some((lowest, _)) = logarithmic_range(&others).filter(|_| !zeros.is_empty()) else {
+            return Axis::fitting(title, unit, zeros.into_iter().chain(others));
+        };
+        let mut axis = Axis::fitting(title, unit, others.into_iter().chain([lowest / 10.0]));
+        axis.ticks[0].1 = "0".to_owned();
+        axis
+    }
+
     /// Returns the axis of a sweep, which has a tick at each value.
     pub(super) fn at_values(title: &str, values: &[f64]) -> Axis {
         let highest = values.iter().copied().fold(f64::MIN_POSITIVE, f64::max);

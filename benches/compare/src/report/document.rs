@@ -20,6 +20,10 @@ impl Text {
         Text(items.map(|item| item.0).collect::<Vec<_>>().join(", "))
     }
 
+    pub(super) fn lines(items: impl Iterator<Item = Text>) -> Text {
+        Text(items.map(|item| item.0).collect::<Vec<_>>().join("<br>"))
+    }
+
     pub(super) fn then(self, next: Text) -> Text {
         Text(self.0 + &next.0)
     }

@@ -6,6 +6,7 @@
 //! | a sweep of another number | each figure against that number |
 //! | an event | throughput and p99 over time |
 //! | an event and many rounds | the distribution of the time without service |
+//! | a tradeoff | one figure against another, along a sweep |
 //! | anything else | each figure as a dot with its interval |
 
 use compare::units::Unit;
@@ -17,7 +18,7 @@ use super::tables::Runs;
 use super::words;
 use crate::analysis::Summary;
 use crate::figure::Figure;
-use crate::plan::{Case, Plan};
+use crate::plan::{Case, Plan, SweptFigure, Tradeoff};
 use crate::results::{Experiment, INTERVAL_MS, Interval, Point};
 
 /// The minimum number of rounds for a plot of their distribution.
@@ -41,18 +42,19 @@ impl Plots<'_> {
         if self.runs.iter().all(|(_, run)| run.rounds.is_empty()) {
             return (main, others);
         }
+        main.extend(plan.tradeoff.as_ref().map(|tradeoff| self.tradeoff(tradeoff)));
         for (number, cases) in self.series().enumerate().filter(|(_, cases)| cases[0].is_on_curve()) {
             let curves = [Figure::P50Us, Figure::P99Us].map(|latency| self.curve(latency, cases, number));
             if cases.contains(primary) { &mut main } else { &mut others }.extend(curves);
         }
-        for (number, case) in plan.cases.iter().enumerate().filter(|(_, case)| case.event.is_some()) {
+        for (number, case) in plan.cases.iter().enumerate().filter(|(_, case)| case.has_timeline()) {
             let is_main = case == primary && main.is_empty();
             let distribution =
                 (self.runs[0].1.rounds.len() >= DISTRIBUTION_ROUNDS_MIN).then(|| self.distribution(case, number));
             let shows_distribution = is_main && figure == Figure::PauseUs && distribution.is_some();
             if shows_distribution { &mut main } else { &mut others }.extend(distribution);
             // A fault in the middle of the window is there to be seen over time.
-            let shows_timelines = is_main && !shows_distribution && case.event_at_ms > 0;
+            let shows_timelines = is_main && !shows_distribution && case.events().iter().any(|(at_ms, _)| *at_ms > 0);
             if shows_timelines { &mut main } else { &mut others }.extend(self.timelines(case, number));
         }
         if main.is_empty() {
@@ -72,8 +74,13 @@ impl Plots<'_> {
     fn subjects(&self) -> Vec<(Style, &Experiment, String)> {
         let (mut subjects, count) = (Vec::new(), self.plan().subjects.len());
         for (number, (_, run)) in self.runs.iter().enumerate() {
+            let other = match (run.is_simulated(), self.runs[0].1.is_simulated()) {
+                (true, false) => ", simulated",
+                (false, true) => ", real",
+                _ => ", other run",
+            };
             for (position, subject) in self.plan().subjects_and_control().into_iter().enumerate() {
-                let suffix = [(position == count, " (A/A)"), (number > 0, ", other run")];
+                let suffix = [(position == count, " (A/A)"), (number > 0, other)];
                 let name = suffix.iter().filter(|it| it.0).fold(subject.name.clone(), |name, it| name + it.1);
                 let style = Style { name, colour: (position < count).then_some(position), is_other: number > 0 };
                 subjects.push((style, *run, subject.name));
@@ -90,7 +97,7 @@ impl Plots<'_> {
     fn plot(&self, kind: &str, number: usize, title: String, draw: impl FnOnce(&str) -> String) -> Plot {
         let name = self.name.replace(|character: char| !character.is_alphanumeric(), "-");
         let number = if number == 0 { String::new() } else { format!("-{}", number + 1) };
-        Plot { file: format!("{name}-{kind}{number}.svg"), svg: draw(&title) }
+        Plot { file: format!("{name}-{kind}{number}.svg"), svg: draw(&(title + words::origin(self.runs[0].1))) }
     }
 
     fn curve(&self, latency: Figure, cases: &[Case], number: usize) -> Plot {
@@ -100,9 +107,44 @@ impl Plots<'_> {
         });
         let x = Axis::linear("achieved throughput", Unit::Rate, xs(&lines));
         let y = Axis::fitting(latency.label(), Unit::Time, ys(&lines));
-        let chart = LineChart { x, y, lines, has_dots: true, marker: None };
+        let chart = LineChart::with_dots(x, y, lines);
         let title = with_series(format!("{} against throughput", words::title(latency)), cases);
         self.plot(&format!("curve-{}", latency.name()), number, title, |title| chart.draw(title))
+    }
+
+    /// The points of the first subject are labelled with their swept values.
+    fn tradeoff(&self, Tradeoff { x, y }: &Tradeoff) -> Plot {
+        let cases = |SweptFigure { series, .. }: &SweptFigure| -> Vec<(f64, &Case)> {
+            let value = |case: &Case| case.swept.as_ref().filter(|swept| swept.series == *series)?.value;
+            self.plan().cases.iter().filter_map(|case| Some((value(case)?, case))).collect()
+        };
+        let points = |run: &Experiment, subject: &str| -> Vec<((f64, f64), String)> {
+            let center = |of: &SweptFigure, case: &Case| run.summary(of.figure, (subject, &case.name))?.median();
+            let point = |(value, case): (f64, &Case)| {
+                let (_, other) = cases(y).into_iter().find(|(other, _)| *other == value)?;
+                Some(((center(x, case)?, center(y, other)?), value.to_string()))
+            };
+            cases(x).into_iter().filter_map(point).collect()
+        };
+        let lines = self.lines(|run, subject| points(run, subject).into_iter().map(|(point, _)| point).collect());
+        let title = |SweptFigure { figure, series }: &SweptFigure| match series.is_empty() {
+            true => figure.label().to_owned(),
+            false => format!("{}: {series}", figure.label()),
+        };
+        let axes = (
+            Axis::from_zero(&title(x), x.figure.unit(), xs(&lines)),
+            Axis::fitting(&title(y), y.figure.unit(), ys(&lines)),
+        );
+        let labels = points(self.runs[0].1, &self.plan().subjects[0].name);
+        let chart = LineChart { labels, ..LineChart::with_dots(axes.0, axes.1, lines) };
+        let parameter = cases(x).first().and_then(|(_, case)| case.swept.as_ref()).map(|swept| swept.parameter.clone());
+        let title = format!(
+            "{} against the {}, by {}",
+            words::title(y.figure),
+            x.figure.label(),
+            parameter.unwrap_or_default()
+        );
+        self.plot("tradeoff", 0, title, |title| chart.draw(title))
     }
 
     /// Returns the plots of a figure. There are none if no case has the figure.
@@ -136,7 +178,7 @@ impl Plots<'_> {
         let parameter = cases[0].swept.as_ref().map_or("", |swept| &swept.parameter);
         let x = Axis::at_values(parameter, &cases.iter().filter_map(x_of).collect::<Vec<_>>());
         let y = Axis::fitting(figure.label(), figure.unit(), ys(&lines));
-        let chart = LineChart { x, y, lines, has_dots: true, marker: None };
+        let chart = LineChart::with_dots(x, y, lines);
         let title = with_series(format!("{} against {parameter}", words::title(figure)), cases);
         self.plot(&figure.name(), number, title, |title| chart.draw(title))
     }
@@ -179,7 +221,7 @@ impl Plots<'_> {
         });
         let x = Axis::linear(figure.label(), Unit::Time, xs(&lines));
         let y = Axis::linear("share of the rounds with at most this time", Unit::Count, [1.0].into_iter());
-        let chart = LineChart { x, y, lines, has_dots: false, marker: None };
+        let chart = LineChart { has_dots: false, ..LineChart::with_dots(x, y, lines) };
         let title = format!("Distribution of the time without service: {}", case.name);
         self.plot("distribution", number, title, |title| chart.draw(title))
     }
@@ -194,6 +236,7 @@ impl Plots<'_> {
             };
             let lines = self.lines(|run, subject| {
                 let mut points: Vec<&Point> = run.points_of((subject, &case.name)).collect();
+                points.retain(|point| !point.timeline.is_empty());
                 points.sort_by_key(|point| point.figures.get(&Figure::PauseUs).map(|us| *us as u64));
                 let intervals =
                     points.get(points.len() / 2).map_or(&[][..], |point| &point.timeline).iter().enumerate();
@@ -205,8 +248,8 @@ impl Plots<'_> {
                 figure.unit(),
                 ys(&lines),
             );
-            let chart =
-                LineChart { x, y, lines, has_dots: false, marker: Some((case.event_at_ms as f64 * 1000.0, "event")) };
+            let events = case.events().into_iter().map(|(at_ms, _)| at_ms as f64 * 1000.0).collect();
+            let chart = LineChart { has_dots: false, events, ..LineChart::with_dots(x, y, lines) };
             let title = format!("{} over time: {}", words::title(figure), case.name);
             self.plot(&format!("timeline-{}", figure.name()), number, title, |title| chart.draw(title))
         })

@@ -1,11 +1,11 @@
-//! The section of one plan: three sentences and the main plots, and everything else folded.
+//! The section of one plan: the answer, three sentences and the main plots, and everything else folded.
 
 use compare::units::{Unit, percent, ratio, whole};
 
 use super::document::{Document, Text};
 use super::plots::Plots;
 use super::sentences::{loads, sentences};
-use super::{leader, tables, words};
+use super::{answer, calibration, leader, tables, words};
 use crate::estimate::POWER;
 use crate::figure::Figure;
 use crate::hosts::Machine;
@@ -23,17 +23,23 @@ pub(super) struct Section<'a> {
 impl<'a> Section<'a> {
     pub(super) fn new(name: &'a str, run: &'a Experiment, other: Option<&'a Results>) -> Section<'a> {
         let same =
-            other.and_then(|other| other.experiments.get(name)).filter(|it| it.plan.measures_the_same(&run.plan));
-        let runs = same.map_or(vec![("", run)], |same| vec![("This run: ", run), ("Other run: ", same)]);
+            other.and_then(|other| other.experiments.get(name)).filter(|it| it.plan.has_the_same_points(&run.plan));
+        let runs = match same {
+            None => vec![("", run)],
+            Some(same) if run.is_simulated() == same.is_simulated() => vec![("This run: ", run), ("Other run: ", same)],
+            Some(same) => [run, same].map(|it| (if it.is_simulated() { "Simulated: " } else { "Real: " }, it)).to_vec(),
+        };
         Section { name, run, runs, lacks_other: other.is_some() && same.is_none() }
     }
 
     pub(super) fn write(&self, document: &mut Document) {
         let (plan, plots) = (&self.run.plan, Plots { name: self.name, runs: &self.runs });
         document.heading(self.name, if plan.question.is_empty() { self.name } else { &plan.question });
+        answer::write(&self.runs, document);
         for (prefix, run) in &self.runs {
             document.paragraph(Text::new(&format!("{prefix}{}", sentences(run))));
         }
+        self.runs.iter().for_each(|(prefix, run)| answer::warn_if_busy(prefix, run, document));
         if self.run.points().next().is_some() {
             document.paragraph(Text::new(&loads(self.run)));
         }
@@ -41,6 +47,10 @@ impl<'a> Section<'a> {
         document.plots(main);
         if !plan.remark.is_empty() {
             document.paragraph(Text::new(&plan.remark));
+        }
+        let of_mode = |is_simulated| self.runs.iter().map(|it| it.1).find(|run| run.is_simulated() == is_simulated);
+        if let Some((real, simulated)) = of_mode(false).zip(of_mode(true)) {
+            calibration::write(real, simulated, document);
         }
         if self.lacks_other {
             document.paragraph(Text::new("The other run lacks this plan, or has other subjects or cases in it."));
@@ -66,7 +76,11 @@ impl<'a> Section<'a> {
 
     fn method(&self, document: &mut Document) {
         let plan = &self.run.plan;
-        let concurrent = if plan.concurrent { " The clusters of all subjects ran at the same time." } else { "" };
+        let concurrent = if plan.concurrent && !self.run.is_simulated() {
+            " The clusters of all subjects ran at the same time."
+        } else {
+            ""
+        };
         document.paragraph(Text::new(format!("{}{concurrent}", plan.method).trim()));
         for (prefix, run) in self.runs.iter().filter(|(_, run)| !run.conditions.began.is_empty()) {
             document.paragraph(Text::new(&format!("{prefix}{}", conditions(&run.conditions))));
@@ -76,7 +90,8 @@ impl<'a> Section<'a> {
                     .paragraph(Text::strong("Failed").note(&format!("{subject} in “{case}”, round {round}: {error}")));
             }
         }
-        document.command(&format!("make compare PLAN={}", plan.path.display()));
+        let target = if self.run.is_simulated() { "simulate" } else { "compare" };
+        document.command(&format!("make {target} PLAN={}", plan.path.display()));
     }
 }
 

@@ -67,16 +67,21 @@ fn peaks(run: &Experiment) -> Option<String> {
     };
     let peaks = words::list(run.plan.subjects.iter().map(peak).collect::<Option<_>>()?);
     let of = if series.is_empty() { String::new() } else { format!(" in “{series}”") };
-    Some(format!("The highest throughput{of} was {peaks}."))
+    Some(format!("The highest throughput{of} was {peaks}{}.", words::origin(run)))
 }
 
 fn figures(run: &Experiment) -> String {
     let (figure, case) = (run.plan.primary_figure(), &run.plan.primary_case().name);
     let (mut values, mut others) = (Vec::new(), Vec::new());
     for Subject { name, .. } in &run.plan.subjects {
+        let failures =
+            Some(words::failures(run, (name, case))).filter(|it| figure == Figure::PauseUs && !it.is_empty());
+        let failures = failures.map(|failures| format!("; {failures}")).unwrap_or_default();
         match run.summary(figure, (name, case)).map(|summary| (summary, words::summary(figure, summary))) {
             Some((Summary::Mean(_), (mean, _))) => values.push(format!("{mean} for {name}")),
-            Some((Summary::Maxima(_), (median, maximum))) => values.push(format!("{median} for {name} ({maximum})")),
+            Some((Summary::Maxima(_), (median, maximum))) => {
+                values.push(format!("{median} for {name} ({maximum}{failures})"))
+            }
             Some((Summary::Unrecovered { .. }, (text, rounds))) => others.push(format!("{name} {text} {rounds}")),
             None => others.push(format!("{name} has no result")),
         }
@@ -84,7 +89,8 @@ fn figures(run: &Experiment) -> String {
     let values = if values.is_empty() { "not measurable".to_owned() } else { words::list(values) };
     let median = if figure.is_maximum() { "median of the " } else { "" };
     let others = if others.is_empty() { String::new() } else { format!("; {}", words::list(others)) };
-    format!("The {median}{}{} was {values}{others}.", figure.label(), in_case(run))
+    let simulated = if run.is_simulated() { "simulated " } else { "" };
+    format!("The {median}{simulated}{}{} was {values}{others}.", figure.label(), in_case(run))
 }
 
 /// Returns `None` if there is no subject besides the baseline.
@@ -110,6 +116,14 @@ fn verdicts(run: &Experiment) -> Option<String> {
 }
 
 fn noise(run: &Experiment) -> String {
+    let failed = match run.failures.len() {
+        0 => String::new(),
+        failed => format!(", not counting {}", words::count(failed, "failed point")),
+    };
+    if let Some(model) = &run.conditions.model {
+        let seeds = words::count(run.rounds.len(), "seed");
+        return format!("The plan was simulated with {seeds}{failed}, and with the cost model of {}.", model.machine);
+    }
     let (figure, case, baseline) = (run.plan.primary_figure(), &run.plan.primary_case().name, &run.plan.baseline);
     let result = match run.noise(figure, case) {
         Some(noise) => words::ratio(noise),
@@ -123,10 +137,6 @@ fn noise(run: &Experiment) -> String {
             words::count(machine.cores as usize, "core")
         ),
         machines => words::count(machines.len(), "host"),
-    };
-    let failed = match run.failures.len() {
-        0 => String::new(),
-        failed => format!(", not counting {}", words::count(failed, "failed point")),
     };
     let rounds = words::count(run.rounds.len(), "round");
     if run.plan.baseline_once {

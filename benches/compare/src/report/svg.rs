@@ -11,6 +11,17 @@ const CHARACTER: f64 = 6.6;
 /// The palette of Okabe and Ito, whose colours differ also for readers with colour blindness. Paul Tol's
 /// wine red replaces its yellow, which is too pale on white.
 const COLOURS: [&str; 8] = ["#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#000000", "#882255"];
+/// The dots of the subjects, as paths from their centre: a circle, a diamond, a square and two triangles. Each has parts
+/// that the others do not cover.
+const SHAPES: [&str; 5] = [
+    "m-2.5 0a2.5 2.5 0 1 0 5 0a2.5 2.5 0 1 0-5 0",
+    "m0-5l5 5-5 5-5-5z",
+    "m-4-4h8v8h-8z",
+    "m0-7l6 10h-12z",
+    "m0 7l6-10h-12z",
+];
+/// The length of a dash. Where lines coincide, their dashes alternate.
+const DASH: f64 = 7.0;
 const GREY: &str = "#6e7781";
 const GRID: &str = "#e4e8ec";
 
@@ -35,8 +46,10 @@ pub(super) struct LineChart {
     pub y: Axis,
     pub lines: Vec<Line>,
     pub has_dots: bool,
-    /// The position on the x axis of a vertical line, and its label.
-    pub marker: Option<(f64, &'static str)>,
+    /// The times of the events, as positions on the x axis.
+    pub events: Vec<f64>,
+    /// Texts beside points.
+    pub labels: Vec<((f64, f64), String)>,
 }
 
 /// One subject's row in a dot chart.
@@ -67,12 +80,12 @@ impl Canvas {
         let mut x = 0.0;
         canvas.top += LINE;
         for style in styles {
-            let width = 24.0 + CHARACTER * style.name.chars().count() as f64;
+            let width = 26.0 + CHARACTER * style.name.chars().count() as f64;
             if x > 0.0 && x + width > WIDTH {
                 (x, canvas.top) = (0.0, canvas.top + LINE);
             }
-            canvas.dot(x + 6.0, canvas.top - 4.0, style);
-            canvas.text(x + 13.0, canvas.top, &style.name, "");
+            canvas.dot(x + 7.0, canvas.top - 4.0, style);
+            canvas.text(x + 15.0, canvas.top, &style.name, "");
             x += width;
         }
         canvas.top += 6.0;
@@ -110,7 +123,8 @@ impl Canvas {
 
     fn dot(&mut self, x: f64, y: f64, style: &Style) {
         let (stroke, fill) = (style.colour(), if style.is_other { "#fff" } else { style.colour() });
-        self.body += &format!("<circle cx='{x:.1}' cy='{y:.1}' r='3' stroke='{stroke}' fill='{fill}'/>");
+        let shape = SHAPES[style.colour.unwrap_or(0) % SHAPES.len()];
+        self.body += &format!("<path d='M{x:.1} {y:.1}{shape}' stroke='{stroke}' fill='{fill}'/>");
     }
 
     /// Labels the x axis below `self.top`, and leaves out labels that would overlap.
@@ -153,26 +167,39 @@ impl LineChart {
             canvas.label(left - 6.0, y_of(*tick) + 4.0, label, "end");
         }
         self.x.ticks.iter().for_each(|(tick, _)| canvas.segment((x_of(*tick), top), (x_of(*tick), bottom), GRID));
-        if let Some((x, label)) = self.marker {
-            canvas.segment((x_of(x), top), (x_of(x), bottom), "#1c2128");
-            canvas.label(x_of(x) + 4.0, top + 12.0, label, "start");
+        self.events.iter().for_each(|x| canvas.segment((x_of(*x), top), (x_of(*x), bottom), "#1c2128"));
+        if let Some(x) = self.events.first() {
+            canvas.label(x_of(*x) + 4.0, top + 12.0, if self.events.len() > 1 { "events" } else { "event" }, "start");
         }
-        // The first subject is drawn last, so that the control does not cover it.
-        for Line { style, points } in self.lines.iter().rev() {
-            for part in points.split(|point| !point.1.is_finite()).filter(|part| !part.is_empty()) {
-                let path: Vec<String> = part.iter().map(|(x, y)| format!("{:.1} {:.1}", x_of(*x), y_of(*y))).collect();
-                let (path, colour, dashes) =
-                    (path.join("L"), style.colour(), if style.is_other { "4 3" } else { "none" });
-                canvas.body += &format!(
-                    "<path d='M{path}' fill='none' stroke='{colour}' stroke-width='1.5' stroke-dasharray='{dashes}'/>"
-                );
-                let dots = part.iter().filter(|_| self.has_dots || part.len() == 1);
-                dots.for_each(|(x, y)| canvas.dot(x_of(*x), y_of(*y), style));
-            }
-        }
+        self.draw_lines(&mut canvas, |(x, y)| (x_of(x), y_of(y)));
+        self.labels.iter().for_each(|((x, y), text)| canvas.label(x_of(*x) + 6.0, y_of(*y) - 6.0, text, "start"));
         canvas.top = bottom;
         canvas.x_labels(&self.x, x_of);
         canvas.finish(title)
+    }
+
+    /// Draws each line twice: whole, and then in dashes that no other line has. So a line that another line covers still
+    /// shows. The first subject is drawn last.
+    fn draw_lines(&self, canvas: &mut Canvas, place: impl Fn((f64, f64)) -> (f64, f64)) {
+        let (mut dashes, mut dots) = (String::new(), Vec::new());
+        let gap = DASH * (self.lines.len() as f64 - 1.0);
+        for (position, Line { style, points }) in self.lines.iter().enumerate().rev() {
+            for part in points.split(|point| !point.1.is_finite()).filter(|part| !part.is_empty()) {
+                let part: Vec<(f64, f64)> = part.iter().copied().map(&place).collect();
+                let path = part.iter().map(|(x, y)| format!("{x:.1} {y:.1}")).collect::<Vec<_>>().join("L");
+                let line = format!("<path d='M{path}' fill='none' stroke='{}' stroke-width='1.5'", style.colour());
+                canvas.body += &format!("{line} stroke-dasharray='{}'/>", if style.is_other { "4 3" } else { "none" });
+                dashes +=
+                    &format!("{line} stroke-dasharray='{DASH} {gap}' stroke-dashoffset='{}'/>", DASH * position as f64);
+                dots.extend(part.iter().filter(|_| self.has_dots || part.len() == 1).map(|point| (*point, style)));
+            }
+        }
+        canvas.body += &dashes;
+        dots.into_iter().for_each(|((x, y), style)| canvas.dot(x, y, style));
+    }
+
+    pub(super) fn with_dots(x: Axis, y: Axis, lines: Vec<Line>) -> LineChart {
+        LineChart { x, y, lines, has_dots: true, events: Vec::new(), labels: Vec::new() }
     }
 }
 

@@ -1,16 +1,14 @@
 //! The tables of a plan: one for each figure, and one for each prediction.
 
-use compare::units::{percent, ratio, whole};
+use compare::units::{percent, ratio};
 
+use super::answer::BUSY_MAX;
 use super::document::{Document, Text};
 use super::{leader, words};
 use crate::analysis::{Finding, Outcome, Summary};
 use crate::figure::Figure;
 use crate::plan::{Case, Check, Claim, Subject};
 use crate::results::Experiment;
-
-/// Above this share of all CPUs, latencies include significant time spent waiting for a CPU.
-const BUSY_MAX: f64 = 0.6;
 
 /// The runs to show, each with the prefix of its rows. They have measured the same; the first run is this one.
 pub(super) type Runs<'a> = [(&'static str, &'a Experiment)];
@@ -33,8 +31,8 @@ fn figure_row(prefix: &str, run: &Experiment, figure: Figure, case: &Case, subje
     let mut row = vec![
         Text::new(&format!("{prefix}{}: {}", case.name, subject.name))
             .note(&words::load(run, of))
-            .note(&circumstances(run, of)),
-        Text::new(&value).note(&note).note(thread.map_or("", |(name, _)| name)),
+            .note(&circumstances(run, figure, of)),
+        Text::new(&(value + words::origin(run))).note(&note).note(thread.map_or("", |(name, _)| name)),
     ];
     if subject.name == *baseline {
         row.extend([Text::new("–"), Text::new("baseline")]);
@@ -54,13 +52,14 @@ fn figure_row(prefix: &str, run: &Experiment, figure: Figure, case: &Case, subje
     Some(row)
 }
 
-/// Names what may have distorted the figures of a row: busy CPUs and failed operations.
-fn circumstances(run: &Experiment, of: (&str, &str)) -> String {
+/// Names what may have distorted the figures of a row: busy CPUs and failed operations. A pause always has the
+/// failed operations beside it, because a client that gives up does not wait.
+fn circumstances(run: &Experiment, figure: Figure, of: (&str, &str)) -> String {
     let busy = run.summary(Figure::BusyShare, of).and_then(|it| it.center()).filter(|busy| *busy > BUSY_MAX);
-    let failed = Some(run.values(Figure::FailedOperations, of).iter().sum::<f64>() as u64).filter(|count| *count > 0);
+    let has_failed = run.values(Figure::FailedOperations, of).iter().any(|count| *count > 0.0);
     let notes = [
         busy.map(|busy| format!("CPUs {} busy", percent((busy * 100.0).round() / 100.0))),
-        failed.map(|count| format!("{} failed operations", whole(count))),
+        (has_failed || figure == Figure::PauseUs).then(|| words::failures(run, of)),
     ];
     notes.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
@@ -94,7 +93,7 @@ fn check_row(check: &Check, prefix: &str, run: &Experiment) -> Vec<Text> {
     vec![
         Text::new(&format!("{prefix}{}", words::title(*figure))).note(&series.join(" ÷ ")),
         Text::list(bounds),
-        Text::new(&measured).note(&note).note(&noise.unwrap_or_default()),
+        Text::new(&(measured + words::origin(run))).note(&note).note(&noise.unwrap_or_default()),
         if result == Outcome::Refuted { Text::strong(outcome(result)) } else { Text::new(outcome(result)) },
     ]
 }

@@ -86,6 +86,19 @@ pub(super) fn load(run: &Experiment, of: (&str, &str)) -> String {
     [connections(run, of), store, mtu].into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
+/// Returns what follows each figure of a run.
+pub(super) fn origin(run: &Experiment) -> &'static str {
+    if run.is_simulated() { " (simulated)" } else { "" }
+}
+
+/// Names the operations that have failed in all rounds, and those of them that may have taken effect.
+pub(super) fn failures(run: &Experiment, of: (&str, &str)) -> String {
+    let sum = |figure| run.values(figure, of).into_iter().reduce(|sum, count| sum + count).map(|sum| whole(sum as u64));
+    let unknown = sum(Figure::UnknownOperations).map(|count| format!(", {count} of them unknown"));
+    sum(Figure::FailedOperations)
+        .map_or(String::new(), |count| format!("{count} failed operations{}", unknown.unwrap_or_default()))
+}
+
 /// Joins items as in a sentence: "a, b and c".
 pub(super) fn list(mut items: Vec<String>) -> String {
     match items.pop() {

@@ -5,6 +5,7 @@
 
 mod hosts;
 mod local;
+mod simulated;
 mod site;
 
 use std::fs;
@@ -52,9 +53,22 @@ impl Workspace {
     }
 
     fn compare_rounds(&self, rounds: u32) -> Command {
+        let mut command = self.command(rounds, &program());
+        command.args(["--busy-max", "1.0"]);
+        command
+    }
+
+    /// Returns the command for a simulation, with the program that has the example engines.
+    fn simulate(&self, rounds: u32) -> Command {
+        let mut command = self.command(rounds, &built("kv-engines"));
+        command.arg("--simulated");
+        command
+    }
+
+    fn command(&self, rounds: u32, program: &Path) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_compare"));
-        command.args(["--busy-max", "1.0", "--rounds", &rounds.to_string(), "--plan", "plan.toml", "--out", "out"]);
-        command.arg("--program").arg(program()).current_dir(self.0.path());
+        command.args(["--rounds", &rounds.to_string(), "--plan", "plan.toml", "--out", "out"]);
+        command.arg("--program").arg(program).current_dir(self.0.path());
         command
     }
 
@@ -79,10 +93,15 @@ impl Workspace {
     }
 }
 
-/// Returns the program that is measured. Another package builds it, and Cargo puts it beside `compare`.
+/// Returns the program that is measured.
 fn program() -> PathBuf {
-    let program = Path::new(env!("CARGO_BIN_EXE_compare")).with_file_name("kv-service");
-    assert!(program.exists(), "{} is missing; run: cargo build --release --package kv-service", program.display());
+    built("kv-service")
+}
+
+/// Returns the program of another package. Cargo puts it beside `compare`.
+fn built(name: &str) -> PathBuf {
+    let program = Path::new(env!("CARGO_BIN_EXE_compare")).with_file_name(name);
+    assert!(program.exists(), "{} is missing; run: cargo build --release --package {name}", program.display());
     program
 }
 

@@ -1,8 +1,8 @@
-//! `kv-service` with the variation: `node cluster --engine linger`.
+//! `kv-service` with the variation: `node cluster --engine linger`. Plans run it for real or simulated.
 
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
     kv_service::engines::add::<linger::LingerEngine>();
-    kv_service::cli::run(std::env::args_os())
+    kv_simulation::run(std::env::args_os())
 }

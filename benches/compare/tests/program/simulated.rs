@@ -1,0 +1,136 @@
+//! Runs in virtual time, and the plans that must work in both modes.
+
+use std::fs;
+
+use serde_json::Value;
+
+use crate::{Workspace, said};
+
+/// Returns a toml block of the guide, by its first line.
+fn plan_of_guide(name: &str) -> &'static str {
+    let guide = include_str!("../../../../docs/plans.md");
+    guide.split("```toml\n").find(|block| block.starts_with(name)).unwrap().split("```").next().unwrap()
+}
+
+/// Returns a figure of the first round.
+fn figure(experiment: &Value, (subject, case): (&str, &str), name: &str) -> f64 {
+    let points = experiment["rounds"][0].as_array().unwrap();
+    let point = points.iter().find(|point| point["subject"] == subject && point["case"] == case);
+    point.unwrap_or_else(|| panic!("{subject} has no point in {case}"))["figures"][name].as_f64().unwrap()
+}
+
+#[test]
+fn the_same_seeds_give_the_same_figures_with_any_engine_and_all_are_called_simulated() {
+    let workspace = Workspace::new(
+        "subjects = ['raft', 'paxos', 'quepaxa', 'raft-rs', 'omni']\n\
+         defaults = { event = { kill = 1 }, client = 2, rate_per_s = 100, window_ms = 4000 }",
+    );
+    let [first, second] = [(); 2].map(|()| {
+        assert!(said(workspace.simulate(3).arg("--fresh").output().unwrap(), true).contains("15 points, 0 failed"));
+        workspace.read("out/points.csv")
+    });
+    assert_eq!(first, second);
+    assert!(first.lines().skip(1).all(|row| row.contains("simulated")), "{first}");
+    let experiment = workspace.experiment();
+    assert_ne!(experiment["rounds"][0], experiment["rounds"][1]);
+    // Node 1 of the case is the leader, whichever node the engine has elected.
+    for subject in ["raft", "paxos", "raft-rs", "omni"] {
+        assert!((200e3..3e6).contains(&figure(&experiment, (subject, "default"), "pause_us")), "{subject}");
+    }
+    assert!(figure(&experiment, ("quepaxa", "default"), "pause_us") < 100e3);
+    for plot in fs::read_dir(workspace.path("out/plots")).unwrap().map(|entry| entry.unwrap().path()) {
+        assert!(fs::read_to_string(&plot).unwrap().contains("simulated"), "{}", plot.display());
+    }
+}
+
+#[test]
+fn what_a_simulation_cannot_run_is_refused_with_the_remedy() {
+    for (plan, remedy) in [
+        ("subjects = ['raft', 'etcd']", "is etcd, which cannot be simulated"),
+        ("subjects = ['raft']\ndefaults = { mtu_bytes = 1500 }", "mtu_bytes has no meaning in a simulation"),
+        ("subjects = ['raft']\ndefaults = { flags = ['--insecure'] }", "--insecure has no meaning in a simulation"),
+        ("subjects = ['rat']", "raft"),
+    ] {
+        let said = said(Workspace::new(plan).simulate(1).output().unwrap(), false);
+        assert!(said.lines().last().unwrap().contains(remedy), "{said}");
+    }
+}
+
+#[test]
+fn the_guide_finds_the_round_trips_of_each_region() {
+    let workspace = Workspace::new(plan_of_guide("# regions.toml"));
+    said(workspace.simulate(1).output().unwrap(), true);
+    // The leader in Virginia commits with Ireland.
+    for (subject, region, name, ms) in [
+        ("raft", "Virginia", "put_p50_us", 70.0),
+        ("paxos", "Tokyo", "put_p50_us", 220.0),
+        ("quepaxa", "Ireland", "put_p50_us", 140.0),
+        ("raft", "Tokyo", "get_p50_us", 220.0),
+    ] {
+        let us = figure(&workspace.experiment(), (subject, &format!("clients in {region}")), name);
+        assert!((ms..ms * 1.25).contains(&(us / 1000.0)), "{subject} in {region}: {name} is {us}");
+    }
+}
+
+#[test]
+fn the_guide_finds_that_a_returning_node_disturbs_the_leader_only_without_pre_vote() {
+    let workspace = Workspace::new(plan_of_guide("# pre-vote.toml"));
+    said(workspace.simulate(1).output().unwrap(), true);
+    for (subject, is_disturbed) in
+        [("raft", false), ("paxos", false), ("raft, no pre-vote", true), ("paxos, no pre-vote", true)]
+    {
+        let leaders = figure(&workspace.experiment(), (subject, "a follower is cut off and returns"), "new_leaders");
+        assert_eq!(leaders > 0.0, is_disturbed, "{subject}");
+    }
+}
+
+#[test]
+fn only_with_check_quorum_does_a_leader_without_a_quorum_give_way() {
+    let workspace = Workspace::new(
+        "subjects = ['raft', 'paxos']\n\
+         cases = [{ name = 'on' }, { name = 'off', options = { check-quorum = false } }]\n\
+         [defaults]\n\
+         nodes = 5\n\
+         client = 3\n\
+         rate_per_s = 50\n\
+         event = { partition = { keep = [[3, 1], [3, 2], [3, 4], [3, 5]] } }",
+    );
+    said(workspace.simulate(1).output().unwrap(), true);
+    for (case, unrecovered) in [("on", 0.0), ("off", 1.0)] {
+        for subject in ["raft", "paxos"] {
+            assert_eq!(figure(&workspace.experiment(), (subject, case), "unrecovered"), unrecovered, "{subject}");
+        }
+    }
+}
+
+#[test]
+fn regions_and_a_timeline_work_in_both_modes() {
+    let plan = "subjects = ['raft']\n\
+         baseline_once = true\n\
+         [defaults]\n\
+         leader = 1\n\
+         flags = ['--election-timeout-ms=60000']\n\
+         regions = [\n\
+           { name = 'near', nodes = [1, 2], round_trips_ms = [0, 40] },\n\
+           { name = 'far', nodes = [3], round_trips_ms = [40, 0] },\n\
+         ]\n\
+         timeline = [\n\
+           { at_ms = 500, event = { partition = { keep = [[1, 2]] } } },\n\
+           { at_ms = 1200, event = 'heal' },\n\
+           { at_ms = 1400, event = { restart = { node = 2, after_ms = 100 } } },\n\
+           { at_ms = 1600, event = { slow-disk = { node = 3, delay_us = 5000 } } },\n\
+         ]\n\
+         clients = 2\n\
+         rate_per_s = 50\n\
+         warmup_ms = 0\n\
+         window_ms = 5000";
+    for is_simulated in [true, false] {
+        let workspace = Workspace::new(plan);
+        said(if is_simulated { workspace.simulate(1) } else { workspace.compare() }.output().unwrap(), true);
+        let experiment = workspace.experiment();
+        let far = |name| figure(&experiment, ("raft", "clients in far"), name);
+        assert!(far("p50_us") >= 40e3 && far("operations") > 0.0, "{experiment}");
+        assert!(far("pause_us") >= 400e3 && far("unknown_operations") <= far("failed_operations"), "{experiment}");
+        assert!(figure(&experiment, ("raft", "clients in near"), "operations") > 0.0, "{experiment}");
+    }
+}

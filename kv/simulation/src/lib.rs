@@ -1,0 +1,50 @@
+//! Runs a [`Scenario`] in virtual time, for `compare --simulated`. `docs/simulation.md` says what the model covers.
+//!
+//! ```text
+//!   point ──▶ steps: faults, changes
+//!     │
+//!     └─▶ clients ── requests ──▶ front_end ── entries, barriers ──▶ the simulator's measured world
+//!            ▲                                                            │
+//!            └────────────────── responses ── simulation ◀────────────────┘
+//! ```
+//!
+//! The engines, the order of their effects, recovery, snapshots and the state machine are the code that ships. So are
+//! the flags, the workload and the report of the load. The clients and the front ends are models.
+
+#![warn(missing_docs)]
+
+mod clients;
+mod front_end;
+mod open_tail;
+mod point;
+mod simulation;
+mod steps;
+
+use std::ffi::OsString;
+use std::io;
+use std::process::ExitCode;
+
+use scenario::{Failure, Scenario};
+
+/// The command that `compare` runs.
+const COMMAND: &str = "simulate";
+
+/// Works like [`kv_service::cli::run`], with the further command `simulate`. It reads a [`Scenario`] from standard input,
+/// and prints its outcome. It can run every engine that the program has [added](kv_service::engines::add).
+pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
+    let arguments: Vec<OsString> = arguments.into_iter().collect();
+    if arguments.get(1).is_none_or(|word| word != COMMAND) {
+        return kv_service::cli::run(arguments);
+    }
+    if arguments.len() > 2 {
+        println!("'compare --simulated' runs this command; see docs/simulation.md");
+        return ExitCode::SUCCESS;
+    }
+    let invalid = |error| Failure::Invalid(format!("the scenario is invalid: {error}; use compare of the same build"));
+    let scenario = serde_json::from_reader::<_, Scenario>(io::stdin().lock()).map_err(invalid);
+    let outcome = scenario.and_then(|scenario| point::measure(&scenario));
+    match serde_json::to_writer(io::BufWriter::new(io::stdout().lock()), &outcome) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(_) => ExitCode::FAILURE,
+    }
+}
