@@ -200,9 +200,10 @@ impl Case {
         self.has_event(|_| true) || !self.random_faults.is_empty()
     }
 
-    /// Returns whether the cluster should serve steadily at the end of the window, although it has had events.
+    /// Returns whether the cluster should serve steadily at the end of the window, although it has had events. A
+    /// random fault may stop it at any time.
     pub(crate) fn expects_recovery(&self) -> bool {
-        self.events().last().is_some_and(|(_, event)| !event.is_lasting())
+        self.random_faults.is_empty() && self.events().last().is_some_and(|(_, event)| !event.is_lasting())
     }
 
     /// Returns whether the report shows the course of the window.

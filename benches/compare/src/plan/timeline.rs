@@ -302,6 +302,13 @@ mod tests {
     }
 
     #[test]
+    fn a_late_pause_is_no_missing_recovery_if_a_random_fault_may_have_caused_it() {
+        let random = "random_faults = [{ fault = 'pause', every_ms = 1000, for_ms = [2, 400] }]";
+        assert!(case("event = 'kill-leader'").expects_recovery());
+        assert!(!case(&format!("event = 'kill-leader'\n{random}")).expects_recovery());
+    }
+
+    #[test]
     fn random_faults_follow_the_seed_have_their_rate_and_have_a_heavy_tail() {
         let case =
             case("window_ms = 3000000\nrandom_faults = [{ fault = 'pause', every_ms = 1000, for_ms = [2, 400] }]");

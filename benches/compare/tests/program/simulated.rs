@@ -85,7 +85,7 @@ fn the_guide_finds_that_a_returning_node_disturbs_the_leader_only_without_pre_vo
 }
 
 #[test]
-fn only_with_check_quorum_does_a_leader_without_a_quorum_give_way() {
+fn a_leader_without_a_quorum_gives_way_sooner_with_check_quorum() {
     let workspace = Workspace::new(
         "subjects = ['raft', 'paxos']\n\
          cases = [{ name = 'on' }, { name = 'off', options = { check-quorum = false } }]\n\
@@ -96,10 +96,10 @@ fn only_with_check_quorum_does_a_leader_without_a_quorum_give_way() {
          event = { partition = { keep = [[3, 1], [3, 2], [3, 4], [3, 5]] } }",
     );
     said(workspace.simulate(1).output().unwrap(), true);
-    for (case, unrecovered) in [("on", 0.0), ("off", 1.0)] {
-        for subject in ["raft", "paxos"] {
-            assert_eq!(figure(&workspace.experiment(), (subject, case), "unrecovered"), unrecovered, "{subject}");
-        }
+    for subject in ["raft", "paxos"] {
+        // Without check-quorum, the leader steps down only when its probes show that it blocks the others.
+        let [on, off] = ["on", "off"].map(|case| figure(&workspace.experiment(), (subject, case), "pause_us"));
+        assert!(on < 2e6 && off > 3e6, "{subject}: {on} and {off}");
     }
 }
 
