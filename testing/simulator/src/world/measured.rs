@@ -3,13 +3,13 @@
 //! | | a world for tests | a measured world |
 //! | --- | --- | --- |
 //! | engine | known at compile time | any engine, as an [`ErasedEngine`] |
-//! | messages | lost, duplicated and reordered | delayed as by [QUIC](crate::network::connection) |
+//! | messages | lost, duplicated and reordered | delayed as by QUIC: `network::connection` |
 //! | CPU and disk | random delays | the [`Costs`] of a machine |
 //! | checks | every invariant | agreement on the committed entries, and that no read is stale |
 //! | trace | every event | none |
 //!
-//! Each node has a machine of its own. This file has the settings, the counts and the faults; [`threads`] has the time
-//! that a node's threads take, and [`transport`] its messages.
+//! Each node has a machine of its own. This file has the settings, the counts and the faults; `threads` has the time
+//! that a node's threads take, and `transport` its messages.
 
 mod threads;
 mod transport;
