@@ -167,7 +167,9 @@ impl Knobs {
     pub fn with_options(mut self, seed: u64, options: &[EngineOption]) -> Knobs {
         let mut random = SeededRandom::new(seed ^ 0x6f70_7469_6f6e);
         let (are_all_on, seed) = (random.below(4) > 0, random.next_u64());
-        for option in options.iter().filter(|option| matches!(option.kind, OptionKind::Bool { .. })) {
+        // These two are knobs of the timing, from which the fault injector learns which faults a cluster can survive.
+        let is_knob = |name| [engine_core::PRE_VOTE.name, engine_core::CHECK_QUORUM.name].contains(&name);
+        for option in options.iter().filter(|it| matches!(it.kind, OptionKind::Bool { .. }) && !is_knob(it.name)) {
             let seed =
                 option.name.bytes().fold(seed, |seed, byte| SeededRandom::new(seed ^ u64::from(byte)).next_u64());
             self.options.set(option, OptionValue::Bool(are_all_on || SeededRandom::new(seed).below(2) == 0));
