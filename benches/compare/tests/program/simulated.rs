@@ -79,7 +79,8 @@ fn the_guide_finds_that_a_returning_node_disturbs_the_leader_only_without_pre_vo
     for (subject, is_disturbed) in
         [("raft", false), ("paxos", false), ("raft, no pre-vote", true), ("paxos, no pre-vote", true)]
     {
-        let leaders = figure(&workspace.experiment(), (subject, "a follower is cut off and returns"), "new_leaders");
+        let leaders =
+            figure(&workspace.experiment(), (subject, "a follower is partitioned and returns"), "new_leaders");
         assert_eq!(leaders > 0.0, is_disturbed, "{subject}");
     }
 }
