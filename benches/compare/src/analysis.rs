@@ -79,7 +79,7 @@ impl Summary {
         }
     }
 
-    /// Works like [`Summary::center`], but also returns the median of maxima of which a minority was cut off.
+    /// Works like [`Summary::center`], but also returns the median of maxima of which a minority is only a lower bound.
     pub(crate) fn median(self) -> Option<f64> {
         if let Summary::Unrecovered { median, .. } = self { median } else { self.center() }
     }

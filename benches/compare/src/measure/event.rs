@@ -152,7 +152,7 @@ async fn wait_for_vote(cluster: &Cluster<'_>, id: u64, votes: bool) -> Result<()
     cluster.wait(check).await
 }
 
-/// Writes a key, and waits until all nodes but one, which is cut off from the leader, have a longer log.
+/// Writes a key, and waits until all nodes but one, which cannot reach the leader, have a longer log.
 async fn miss_put(node: u64, cluster: &Cluster<'_>) -> Result<(), BoxError> {
     let outdated = cluster.id(node);
     cluster.put("missed".to_owned(), 0).await?;
