@@ -373,7 +373,7 @@ pub enum Rejection {
         /// The leader, if known.
         leader: Option<NodeId>,
     },
-    /// One of the [`Limits`] is reached.
+    /// One of the [`Limits`] is reached, or the state machine has too much work ahead of it.
     #[error("too many requests in flight; retry later")]
     Busy,
     /// The command exceeds [`Limits::command_bytes_max`].
@@ -464,6 +464,41 @@ pub enum Rejection {
         responding: usize,
         /// The size of an election quorum.
         needed: usize,
+    },
+    /// This node's state machine is too slow or hangs, so the request could not finish in time.
+    #[error("this node's state machine lags by {entries} committed entries; retry later, or at another node")]
+    StateMachineLags {
+        /// The number of committed entries that this node has not applied.
+        entries: u64,
+    },
+    /// This node is no longer a member.
+    #[error("node {node} was removed from the cluster; send the request to a member")]
+    Removed {
+        /// This node's id.
+        node: NodeId,
+    },
+    /// The command needs a later version of the state machine than some member has reported.
+    #[error(
+        "the command needs version {required} of the state machine, but the cluster is at version {current}; upgrade \
+         and start every member, then retry"
+    )]
+    VersionNotReached {
+        /// The version that the command needs.
+        required: u32,
+        /// The version that the cluster has reached.
+        current: u32,
+    },
+    /// The command, or its idempotency key, cannot be written to the log.
+    #[error("invalid command: {reason}")]
+    InvalidCommand {
+        /// The problem and its remedy.
+        reason: String,
+    },
+    /// The cluster cannot remember another idempotency key until an older key has expired.
+    #[error("the cluster remembers its maximum of {limit} idempotency keys; retry later, and keep keys for less time")]
+    TooManyKeys {
+        /// The maximum number of keys.
+        limit: u64,
     },
 }
 

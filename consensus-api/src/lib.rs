@@ -61,6 +61,7 @@ mod random;
 mod read_mode;
 mod record;
 mod replicated_log;
+pub mod session;
 mod snapshot;
 mod state_machine;
 mod store;

@@ -41,6 +41,18 @@ pub enum RequestError {
         /// The cause of the failure.
         reason: String,
     },
+    /// The command was applied, but its reply is not available. Do not repeat the command.
+    #[error("the command was applied, but its reply is not available: {reason}; read the state instead")]
+    ReplyLost {
+        /// Why the reply is not available.
+        reason: String,
+    },
+    /// This node was removed while the request was in flight. The request may have been applied.
+    #[error("node {node} was removed from the cluster; the outcome is unknown, so read the state at a member")]
+    Removed {
+        /// This node's id.
+        node: NodeId,
+    },
     /// The replica has stopped. Requests in flight may have been applied.
     #[error("the replica has stopped: {reason}; check its log and restart it")]
     Stopped {
@@ -63,6 +75,9 @@ pub struct ReplicaStatus {
     pub applied_index: LogIndex,
     /// The last index that a snapshot covers, or zero if there is no snapshot.
     pub snapshot_index: LogIndex,
+    /// The lowest [version](crate::StateMachine::version) among the state machines of all members. It is zero while a
+    /// member has sent no report in the last five seconds.
+    pub members_version: u32,
     /// How long each part of the replica has been busy with its current work.
     pub stalls: Stalls,
 }
@@ -71,7 +86,8 @@ impl ReplicaStatus {
     /// Returns the status of a replica that has applied nothing, and whose parts are idle.
     pub fn new(engine_name: EngineName, node: NodeId, engine: EngineStatus) -> ReplicaStatus {
         let (applied_index, snapshot_index) = (LogIndex::ZERO, LogIndex::ZERO);
-        ReplicaStatus { engine_name, node, engine, applied_index, snapshot_index, stalls: Stalls::default() }
+        let (members_version, stalls) = Default::default();
+        ReplicaStatus { engine_name, node, engine, applied_index, snapshot_index, members_version, stalls }
     }
 }
 
@@ -92,7 +108,7 @@ pub struct Stalls {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Event {
-    /// The node's role, the leader or the ballot has changed.
+    /// The node's role, the leader and the ballot, at the subscription or after a change.
     Role(RoleChange),
     /// The replica has stopped.
     Stopped {
@@ -101,7 +117,7 @@ pub enum Event {
     },
 }
 
-/// A stream of a replica's events. A slow observer misses some events, but never the latest.
+/// A stream of a replica's events. It begins with the current role, or with the stop. A slow observer misses some events, but never the latest.
 pub type EventStream = Pin<Box<dyn Stream<Item = Event> + Send>>;
 
 /// The condition that [`ReplicatedLog::wait_until`] waits for.
@@ -113,7 +129,8 @@ pub type StatusPredicate<'a> = &'a (dyn Fn(&ReplicaStatus) -> bool + Sync);
 /// error is [`RequestError::Unknown`], the request may have been applied.
 #[async_trait]
 pub trait ReplicatedLog: Send + Sync {
-    /// Appends a command. Returns the state machine's reply once this node has applied the command.
+    /// Appends a command. Returns the state machine's reply once this node has applied the command. Rejects the command
+    /// as [`Rejection::Busy`] if the state machine would need over half of `timeout` for the commands before it.
     async fn propose(&self, command: Bytes, timeout: Duration) -> Result<Applied, RequestError>;
 
     /// Works like [`propose`](Self::propose), but may return as soon as the leader has applied the command, while this

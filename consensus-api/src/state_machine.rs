@@ -27,7 +27,8 @@ pub struct AppliedState {
     pub hash: u64,
     /// A hash of the state that the entries have produced, or zero if the state machine keeps none. Replicas compare it
     /// too: if only this hash differs, they have executed an entry differently. It must depend only on the state, and
-    /// not on replies, batches, restarts or snapshots. Every build must compute it in the same way.
+    /// not on replies, batches, restarts or snapshots. All builds with the same [version](StateMachine::version) must
+    /// compute it in the same way.
     pub state_hash: u64,
     /// The earlier index whose state `state_hash` describes, if the state machine hashes its state only from time to
     /// time. `None` means the current state. Replicas compare only hashes of the same index. It need not be stored.
@@ -139,6 +140,12 @@ pub type TableWriter = Box<dyn FnOnce() -> Result<(), StoreError> + Send>;
 pub trait StateMachine: Send + 'static {
     /// Returns how far the state machine has applied the log.
     fn applied(&self) -> Result<AppliedState, StoreError>;
+
+    /// Returns the version of this build's state machine, or zero if it has no versions. Replicas report their versions
+    /// to each other, and compare their [states](AppliedState::state_hash) only if their versions are equal.
+    fn version(&self) -> u32 {
+        0
+    }
 
     /// Returns the last index that would survive a power loss now. The log is never trimmed beyond it.
     fn persisted(&self) -> Result<LogIndex, StoreError>;

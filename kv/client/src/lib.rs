@@ -81,7 +81,6 @@ mod backoff;
 mod client;
 mod error;
 pub mod http;
-mod session_numbers;
 mod tls;
 
 pub use client::{Client, ClientBuilder, ClientError, Scan, Watch};

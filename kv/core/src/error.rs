@@ -196,16 +196,22 @@ impl Error {
 fn code_of(rejection: &Rejection) -> ErrorCode {
     match rejection {
         Rejection::NotLeader { .. } | Rejection::NoLeader | Rejection::NotReady => ErrorCode::NoLeader,
+        Rejection::Removed { .. } => ErrorCode::NoLeader,
         Rejection::TransferFailed { .. } | Rejection::NoElectionQuorum { .. } => ErrorCode::TransferFailed,
-        Rejection::InvalidMembership { .. } | Rejection::NotAVoter { .. } => ErrorCode::BadInput,
+        Rejection::InvalidMembership { .. } | Rejection::NotAVoter { .. } | Rejection::InvalidCommand { .. } => {
+            ErrorCode::BadInput
+        }
         Rejection::MembershipChanged { .. } => ErrorCode::MembersChanged,
         Rejection::ChangePending => ErrorCode::ChangePending,
         Rejection::NoLiveMajority { .. } => ErrorCode::NoLiveMajority,
         Rejection::LearnerLags { .. } => ErrorCode::LearnerLags,
-        Rejection::NoQuorum { .. } => ErrorCode::NoQuorum,
-        Rejection::Busy => ErrorCode::TooBusy,
+        // With this code, clients try another node.
+        Rejection::NoQuorum { .. } | Rejection::StateMachineLags { .. } => ErrorCode::NoQuorum,
+        Rejection::Busy | Rejection::TooManyKeys { .. } => ErrorCode::TooBusy,
         Rejection::TooLarge { .. } => ErrorCode::TooLarge,
-        Rejection::Unsupported { .. } | Rejection::NeedsMajorities { .. } => ErrorCode::Unsupported,
+        Rejection::Unsupported { .. } | Rejection::NeedsMajorities { .. } | Rejection::VersionNotReached { .. } => {
+            ErrorCode::Unsupported
+        }
         _ => ErrorCode::Internal,
     }
 }

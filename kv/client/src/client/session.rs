@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use kv_api::{SessionId, SessionTag};
 
-use crate::session_numbers::SessionNumbers;
 use crate::wire::SESSION_NUMBERS_MAX;
+use consensus_api::session::SessionNumbers;
 
 /// An idle session acknowledges its last replies after this time, so that the cluster can discard them.
 pub(super) const ACK_DELAY: Duration = Duration::from_secs(1);
@@ -44,7 +44,7 @@ impl Session {
         Session {
             phase: Phase::Unopened,
             has_keys: false,
-            numbers: SessionNumbers::from(1),
+            numbers: SessionNumbers::starting_at(1),
             renewal_due: None,
             ack_due: None,
             sent_acked_below: 1,
@@ -62,7 +62,7 @@ impl Session {
     /// Returns whether a new number can be used: the session is open, and the cluster has capacity for the reply in
     /// whatever order the numbers arrive. Otherwise a full session could reject the lowest number.
     pub(super) fn can_allocate(&self) -> bool {
-        self.id().is_some() && self.numbers.next < self.numbers.acked_below() + SESSION_NUMBERS_MAX
+        self.id().is_some() && self.numbers.next_number() < self.numbers.acked_below() + SESSION_NUMBERS_MAX
     }
 
     pub(super) fn allocate(&mut self) -> u64 {
@@ -99,7 +99,7 @@ impl Session {
 
     /// Schedules an acknowledgement if all requests are answered and the cluster does not know it yet.
     pub(super) fn schedule_ack(&mut self, now: Instant) {
-        if self.id().is_some() && self.numbers.outstanding.is_empty() && self.sent_acked_below < self.numbers.next {
+        if self.id().is_some() && self.numbers.is_idle() && self.sent_acked_below < self.numbers.next_number() {
             self.ack_due.get_or_insert(now + ACK_DELAY);
         }
     }

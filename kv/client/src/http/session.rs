@@ -26,7 +26,7 @@ use crate::error::HttpError;
 use crate::protocol::{
     AFTER_PARAMETER, CONSISTENCY_PARAMETER, ErrorCode, SessionEndReply, SessionReply, SessionRequest,
 };
-use crate::session_numbers::SessionNumbers;
+use consensus_api::session::SessionNumbers;
 
 /// The number of keep-alives per TTL.
 const RENEWALS_PER_TTL: u32 = 3;
@@ -95,7 +95,7 @@ impl HttpClient {
             client: self.clone(),
             id: reply.session,
             ttl: Duration::from_millis(reply.ttl_ms),
-            numbers: Arc::new(Mutex::new(SessionNumbers::from(reply.next_request))),
+            numbers: Arc::new(Mutex::new(SessionNumbers::starting_at(reply.next_request))),
             confirmed: Arc::new(Mutex::new(sent)),
             has_ephemeral_keys: Arc::default(),
         })

@@ -20,7 +20,8 @@ use kv_api::mvcc::{LEASE_TTL_S_MAX, LEASE_TTL_S_MIN, LeaseId, LeaseInfo, Rejecti
 use kv_api::{ImportedLease, KeyRange};
 use serde::{Deserialize, Serialize};
 
-use super::expiry::{Deadlines, deadline};
+use super::expiry::tick_interval;
+use consensus_api::session::{Deadlines, deadline};
 
 /// The maximum number of leases. Like the other limits, it is a constant because it affects the result of commands.
 pub const LEASES_MAX: usize = 1 << 18;
@@ -290,7 +291,7 @@ impl Leases {
     }
 
     pub(crate) fn tick_interval(&self) -> Option<Duration> {
-        self.deadlines.tick_interval().map(|interval| interval.min(TICK_INTERVAL_MAX))
+        self.deadlines.shortest_ttl_ms().map(tick_interval).map(|interval| interval.min(TICK_INTERVAL_MAX))
     }
 }
 

@@ -22,7 +22,7 @@ mod accounts;
 mod expiry;
 pub(crate) mod leases;
 pub(crate) mod session_store;
-mod stored_replies;
+mod stored_reply;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -31,13 +31,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::LogTime;
+use consensus_api::session::{Deadlines, ReplyWindow, RequestState, deadline};
 use kv_api::{Command, Reply, SessionId, SessionInfo, SessionLimit, SessionPage, SessionTag};
 use serde::{Deserialize, Serialize};
 
 use self::accounts::{Account, Accounts};
-use self::expiry::{Deadlines, deadline};
+use self::expiry::tick_interval;
 use self::leases::Leases;
-use self::stored_replies::StoredReplies;
+use self::stored_reply::StoredReply;
 use crate::state::owner::Owner;
 
 /// The number of open sessions at which only nodes can open more. Like all limits here, it is a constant because it
@@ -91,7 +92,7 @@ pub(crate) struct Head {
 pub(crate) struct Session {
     pub(crate) head: Head,
     /// The replies, by request number. Acknowledged replies are removed.
-    pub(crate) replies: StoredReplies,
+    pub(crate) replies: ReplyWindow<StoredReply>,
     reply_bytes: usize,
     /// The session's ephemeral keys. They are not stored, because each item names its session.
     keys: BTreeSet<Bytes>,
@@ -126,7 +127,7 @@ impl Sessions {
     pub(crate) fn insert(&mut self, id: SessionId, head: Head) {
         self.deadlines.add(id, head.last_active, head.ttl_ms);
         self.accounts.add_session(Account::of(id, head.client));
-        let session = Session { head, replies: StoredReplies::default(), reply_bytes: 0, keys: BTreeSet::new() };
+        let session = Session { head, replies: ReplyWindow::default(), reply_bytes: 0, keys: BTreeSet::new() };
         let before = self.open.insert(id, session);
         assert!(before.is_none(), "session {id} was opened twice");
     }
@@ -137,12 +138,12 @@ impl Sessions {
         let Some(session) = self.open.get_mut(&id) else { return false };
         session.reply_bytes += bytes;
         self.accounts.change_replies(Account::of(id, session.head.client), bytes, 0);
-        session.replies.insert(number, &reply)
+        session.replies.insert(number, StoredReply::of(&reply))
     }
 
     /// Returns how often the log needs a tick for sessions and leases to expire on time.
     pub(crate) fn tick_interval(&self) -> Option<Duration> {
-        self.deadlines.tick_interval().into_iter().chain(self.leases.tick_interval()).min()
+        self.deadlines.shortest_ttl_ms().map(tick_interval).into_iter().chain(self.leases.tick_interval()).min()
     }
 
     /// Opens a session, unless there are too many.
@@ -211,8 +212,9 @@ impl Sessions {
         };
         session.head.acked_below = acked_below;
         self.modified.heads.insert(id);
-        let mut page = None;
-        let released = session.replies.remove_below(acked_below, |number| {
+        let (mut page, mut released) = (None, 0);
+        session.replies.remove_below(acked_below, |number, stored| {
+            released += stored.bytes();
             if page.replace(number / PAGE_NUMBERS) != Some(number / PAGE_NUMBERS) {
                 self.modified.pages.insert((id, number / PAGE_NUMBERS));
             }
@@ -223,15 +225,14 @@ impl Sessions {
 
     fn check_duplicate(&self, tag: &SessionTag, command: &Command) -> RequestDedup {
         let Some(session) = self.open.get(&tag.session) else { return RequestDedup::Reply(Reply::SessionExpired) };
-        if tag.number < session.head.acked_below {
-            return RequestDedup::Reply(Reply::Forgotten);
-        }
-        if let Some(reply) = session.replies.get(tag.number) {
-            return RequestDedup::Reply(reply);
+        match session.replies.state_of(tag.number, session.head.acked_below) {
+            RequestState::Acknowledged => return RequestDedup::Reply(Reply::Forgotten),
+            RequestState::Executed(stored) => return RequestDedup::Reply(stored.to_reply().into_owned()),
+            RequestState::New => {}
         }
         let bytes = reply_bytes_max(command);
         let is_full =
-            session.replies.len() >= SESSION_REPLIES_MAX || session.reply_bytes + bytes > SESSION_REPLY_BYTES_MAX;
+            session.replies.count() >= SESSION_REPLIES_MAX || session.reply_bytes + bytes > SESSION_REPLY_BYTES_MAX;
         // The client cannot acknowledge anything before it has this reply. So the other replies of the session do not
         // count against it.
         let is_first = tag.number == session.head.acked_below;
@@ -255,13 +256,13 @@ impl Sessions {
         let bytes = reply_bytes(reply);
         session.reply_bytes += bytes;
         self.accounts.change_replies(Account::of(tag.session, session.head.client), bytes, 0);
-        let is_new = session.replies.insert(tag.number, reply);
+        let is_new = session.replies.insert(tag.number, StoredReply::of(reply));
         assert!(is_new, "request {} of session {} was executed twice", tag.number, tag.session);
         self.modified.pages.insert((tag.session, tag.number / PAGE_NUMBERS));
     }
 
     pub(crate) fn has_reply(&self, tag: &SessionTag) -> bool {
-        self.open.get(&tag.session).is_some_and(|session| session.replies.contains(tag.number))
+        self.open.get(&tag.session).is_some_and(|session| session.replies.get(tag.number).is_some())
     }
 
     pub(crate) fn key_count(&self, id: SessionId) -> usize {
@@ -334,7 +335,8 @@ impl Sessions {
             if !matches!(account, Account::User(user) if users.contains(&user)) {
                 continue;
             }
-            for (number, reply) in session.replies.reads_mut() {
+            for (number, stored) in session.replies.iter_mut() {
+                let Some(reply) = stored.as_read_mut() else { continue };
                 let released = reply_bytes(reply) - reply_bytes(&Reply::Forgotten);
                 *reply = Reply::Forgotten;
                 session.reply_bytes -= released;
@@ -350,8 +352,8 @@ impl Sessions {
         self.deadlines.remove(id, session.head.last_active, session.head.ttl_ms);
         self.accounts.remove_session(Account::of(id, session.head.client), session.reply_bytes);
         self.modified.heads.insert(id);
-        self.modified.pages.extend(session.replies.numbers().map(|number| (id, number / PAGE_NUMBERS)));
-        session.replies.len()
+        self.modified.pages.extend(session.replies.range(0..=u64::MAX).map(|(number, _)| (id, number / PAGE_NUMBERS)));
+        session.replies.count()
     }
 }
 

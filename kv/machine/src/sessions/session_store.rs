@@ -119,5 +119,6 @@ pub(crate) fn write_modified(sessions: &mut Sessions, batch: &mut TableBatch) ->
 fn page_of(session: &Session, page: u64) -> Vec<(u64, Cow<'_, Reply>)> {
     let first = page * PAGE_NUMBERS;
     // Inclusive, because the last page ends with `u64::MAX`.
-    session.replies.range(first..=first + (PAGE_NUMBERS - 1))
+    let page = session.replies.range(first..=first + (PAGE_NUMBERS - 1));
+    page.map(|(number, stored)| (number, stored.to_reply())).collect()
 }
