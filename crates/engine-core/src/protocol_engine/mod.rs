@@ -27,7 +27,7 @@ use self::deferred::DeferredCommands;
 use self::hedged::HedgedCommands;
 use self::kept_commands::KeptCommands;
 pub use self::leadership::SLOW_DISK_HANDOVER;
-use self::leadership::{CommitWait, Placement, QuorumProbe, Transfers};
+use self::leadership::{ApplyWait, CommitWait, Placement, QuorumProbe, Transfers};
 use self::reads::ReadBatches;
 use crate::apply_queue::ApplyQueue;
 use crate::detector::DiskActivity;
@@ -78,6 +78,7 @@ pub struct ProtocolEngine<P: Protocol> {
     transfers: Transfers,
     placement: Placement,
     commit_wait: Option<CommitWait>,
+    apply_wait: Option<ApplyWait>,
     reports: Reports,
     quorum_probe: Option<QuorumProbe>,
     disk: DiskActivity,
@@ -129,6 +130,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
             transfers: Transfers::default(),
             placement: Placement::default(),
             commit_wait: None,
+            apply_wait: None,
             reports: Reports::default(),
             quorum_probe: None,
             disk: DiskActivity::default(),
@@ -341,7 +343,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         if is_new_era || before.leader == Some(self.config.node) {
             self.transfers = Transfers::default();
             self.placement.forget_candidates();
-            self.commit_wait = None;
+            (self.commit_wait, self.apply_wait) = (None, None);
             self.abandon_reads(is_new_era);
         }
         // A leader that resumes keeps its ballot, so copies of the requests that it has seen may still arrive.

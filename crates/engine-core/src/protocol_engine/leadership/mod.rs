@@ -7,8 +7,9 @@
 //! | has a stalled disk, while the others commit | transfer to the voter with the longest log | [`stalled_disk`] |
 //! | has a hung disk, commits nothing, and misses a voter | step down | [`stalled_disk`] |
 //! | commits nothing, while a voter reaches a working quorum | step down | [`blocked_leader`] |
+//! | has a state machine that hangs, while a voter has applied more | transfer to that voter | [`stalled_applier`] |
 //! | knows a healthy voter with a higher priority or a much faster disk | transfer to that voter | [`placement`] |
-//! | suspects one of the last two cases | probe the voters | [`probes`] |
+//! | suspects one of the last three cases | probe the voters | [`probes`] |
 //!
 //! An operator can also request a transfer. The protocol itself steps down if it sees a higher ballot, or hears no quorum
 //! for an election timeout ([`QuorumActivity`](crate::detector::QuorumActivity)). In the second case, a leader with a
@@ -17,6 +18,7 @@
 mod blocked_leader;
 mod placement;
 mod probes;
+mod stalled_applier;
 mod stalled_disk;
 mod transfer;
 
@@ -28,6 +30,7 @@ use self::placement::ClusterView;
 pub(super) use self::placement::Placement;
 pub use self::placement::SLOW_DISK_HANDOVER;
 pub(super) use self::probes::QuorumProbe;
+pub(super) use self::stalled_applier::ApplyWait;
 use self::stalled_disk::StalledDisk;
 pub(super) use self::transfer::{TransferReason, Transfers};
 use super::ProtocolEngine;
@@ -39,6 +42,8 @@ struct Observations {
     is_removed: bool,
     stalled_disk: Option<StalledDisk>,
     blocking: Option<Blocking>,
+    /// A voter that has applied more than this leader's stalled state machine.
+    voter_ahead: Option<NodeId>,
     /// A voter that should lead instead.
     better_leader: Option<NodeId>,
     /// If the leader needs reports: the voters whose own connections matter too.
@@ -66,6 +71,7 @@ fn decide(observations: Observations) -> Decision {
         }
         Observations { stalled_disk: Some(StalledDisk::MayBlockOthers), .. } => StepDown,
         Observations { blocking: Some(Blocking::Confirmed), .. } => StepDown,
+        Observations { voter_ahead: Some(voter), .. } => Transfer(TransferReason::ApplierStalled, Some(voter)),
         Observations { better_leader: Some(voter), .. } => Transfer(TransferReason::Placement, Some(voter)),
         Observations { to_probe: Some(voters), .. } => Probe(voters),
         Observations { .. } => Stay,
@@ -114,6 +120,10 @@ impl<P: Protocol> ProtocolEngine<P> {
         observations.to_probe = observations.blocking.map(|_| status.membership.all_voters().collect());
         if self.transfers.is_pending() || observations.blocking == Some(Blocking::Confirmed) {
             return;
+        }
+        if self.observe_stalled_applier() {
+            observations.voter_ahead = self.take_voter_ahead(&status.membership);
+            observations.to_probe.get_or_insert_default();
         }
         if status.is_changing {
             return self.placement.forget_candidates();

@@ -25,6 +25,8 @@ pub(crate) enum TransferReason {
     Removed,
     /// The leader's disk hangs.
     DiskStalled(Extension),
+    /// The leader's state machine hangs.
+    ApplierStalled,
     /// Another voter has a higher priority or a much faster disk.
     Placement,
 }
