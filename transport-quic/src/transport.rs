@@ -20,6 +20,7 @@ use crate::config::TransportConfig;
 use crate::counters::{Counters, TransportCounts};
 use crate::endpoint;
 use crate::error::TransportError;
+use crate::handshake_rejection::HandshakeRejection;
 use crate::hello::{Hello, SERVICE_ADDRESS_BYTES_MAX};
 use crate::inbox::Inbox;
 use crate::incoming;
@@ -29,7 +30,7 @@ use crate::peers::context::{Context, Founder, SharedContext};
 use crate::peers::policy::PeerPolicy;
 use crate::peers::starts::PeerStarts;
 use crate::peers::table::PeerTable;
-use crate::rejections::{Rejection, Rejections};
+use crate::rejections::{Rejection, RejectionCause, Rejections};
 use crate::tls::{self, NodeTls};
 
 /// How long `close` waits until the peers are notified.
@@ -55,6 +56,13 @@ pub struct PeerStatus {
     pub receiving: bool,
     /// The smoothed round-trip time (RFC 9002 §5.3) of the outgoing connection, if it is up.
     pub round_trip: Option<std::time::Duration>,
+}
+
+impl PeerStatus {
+    /// Returns whether both connections are up.
+    pub fn is_connected(&self) -> bool {
+        self.sending && self.receiving
+    }
 }
 
 impl QuicTransport {
@@ -196,6 +204,17 @@ impl QuicTransport {
     /// Returns whether this node has a connection to or from the peer.
     pub fn is_connected(&self, node: NodeId) -> bool {
         self.context.peers.read().peers.get(&node).is_some_and(|peer| peer.links().next().is_some())
+    }
+
+    /// Returns whether a peer reports that this node is no longer a member. A peer that has rejected this node may have
+    /// exited since, so the report counts only while no peer is connected.
+    pub fn is_removed(&self) -> bool {
+        let is_removal = |rejection: &Rejection| {
+            rejection.by_peer
+                && matches!(rejection.cause, RejectionCause::Hello(HandshakeRejection::UnknownNode { .. }))
+        };
+        let is_connected = self.context.peers.read().peers.values().any(|peer| peer.links().next().is_some());
+        !is_connected && self.rejections().borrow().values().any(is_removal)
     }
 
     /// Tells every peer that connects from now on that the service has users. This cannot be undone.

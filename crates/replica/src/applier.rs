@@ -15,12 +15,13 @@ use consensus_api::{
 };
 use parking_lot::Mutex;
 
+use crate::backpressure::{Backpressure, RecentBatches};
 use crate::clock;
 use crate::completions::{Completion, Completions};
 use crate::consistency_check::{AppliedHash, batch_max};
 use crate::counters::Counters;
 use crate::early_reply::WantedReplies;
-use crate::error::{FatalError, PartError, fatal};
+use crate::error::{FatalError, PartError, catch_panic, fatal};
 use crate::pending::{Pending, Response};
 use crate::transfer_task::TransferTask;
 use crate::watchdog::{Iteration, Watchdog};
@@ -62,6 +63,8 @@ pub(crate) type Installed = (SnapshotId, Result<LogIndex, PartError>);
 
 /// A batch takes in no further jobs once it has this many entries.
 const ENTRIES_PER_BATCH_MAX: usize = 4096;
+/// How long a replica that stops keeps applying its committed entries. Its next start applies the rest.
+const DRAIN_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Applies entries on the calling thread, which must not wait, and removes them from `entries`; the rest are for the
 /// applier's thread. Applies nothing if that thread is busy, or if the state machine may block on the disk. All earlier
@@ -112,6 +115,8 @@ pub(crate) struct Applier {
     pub(crate) membership: Arc<Mutex<Option<AppliedMembership>>>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) watchdog: Arc<Watchdog>,
+    pub(crate) backpressure: Arc<Backpressure>,
+    pub(crate) batches: RecentBatches,
     /// The number of snapshots installed.
     pub(crate) epoch: u64,
     /// The last value reported to the engine.
@@ -126,9 +131,9 @@ impl Applier {
         if let Some(failure) = &self.failure {
             return Err(failure.clone());
         }
-        // A panic releases the lock without poisoning it, and leaves this value behind.
-        self.failure = Some(FatalError::MachinePanicked);
-        let outcome = work(self);
+        let outcome = catch_panic(|| work(self)).unwrap_or_else(|message| {
+            Err(FatalError::MachinePanicked { applied: LogIndex(self.applied.load(Ordering::Acquire)), message })
+        });
         self.failure = outcome.as_ref().err().cloned();
         outcome
     }
@@ -141,11 +146,13 @@ impl Applier {
         let mut put_back = None;
         match job {
             ApplierJob::Apply { epoch, .. } | ApplierJob::ApplyNoops { epoch, .. } if epoch != self.epoch => {}
+            ApplierJob::ApplyNoops { .. } if self.has_drained() => {}
             ApplierJob::ApplyNoops { run, .. } => self.apply_noops(run).map_err(fatal(FatalError::Machine))?,
             ApplierJob::Apply { mut entries, .. } => {
                 put_back = self.add_waiting(&mut entries, jobs);
                 let mut rest = &entries[..];
-                while !rest.is_empty() {
+                while !rest.is_empty() && !self.has_drained() {
+                    self.watchdog.applier.set(Some(clock::now()));
                     let (count, applied) = self.apply(rest).map_err(fatal(FatalError::Machine))?;
                     self.completions.send(Completion::Applied(applied));
                     rest = &rest[count..];
@@ -172,6 +179,11 @@ impl Applier {
         Ok(put_back)
     }
 
+    /// Returns whether the replica is stopping, and applies no further entries.
+    fn has_drained(&self) -> bool {
+        self.watchdog.stop.elapsed(clock::now()) > DRAIN_TIME_MAX
+    }
+
     /// Adds the entries of the jobs that follow. Returns the first job of another kind.
     fn add_waiting(&self, entries: &mut Vec<SharedEntry>, jobs: &Receiver<ApplierJob>) -> Option<ApplierJob> {
         while entries.len() < ENTRIES_PER_BATCH_MAX {
@@ -189,9 +201,14 @@ impl Applier {
         let entries = &entries[..entries.len().min(batch_max(entries[0].index))];
         let began = Instant::now();
         let replies = self.machine.apply(entries)?;
-        self.counters.apply_durations.lock().record(began.elapsed());
+        let took = began.elapsed();
+        self.counters.apply_durations.lock().record(took);
         let count = replies.len();
         assert!(count > 0 && count <= entries.len(), "{count} replies for {} entries", entries.len());
+        let commands = entries[..count].iter().map(|entry| u32::from(entry.payload.request_id().is_some())).sum();
+        if commands > 0 {
+            self.backpressure.set_cost(self.batches.add(took, commands));
+        }
         let applied = self.record_applied(count, entries[count - 1].index)?;
         self.wanted_replies.send(&*self.transport, entries, &replies);
         let responses = entries.iter().zip(replies).filter_map(|(entry, reply)| {

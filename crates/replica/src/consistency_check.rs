@@ -15,6 +15,9 @@
 //! to 260,000 entries apart still find an index that both know. The hash at the last applied index is remembered as
 //! well, so that an idle cluster can be compared.
 //!
+//! A new [version](consensus_api::StateMachine::version) of a state machine may hash an equal state differently, so
+//! replicas with different versions compare only their entries.
+//!
 //! **Who stops.** Each report also says up to which index a majority of the voters has agreed with its sender. A replica
 //! that differs from such a sender is *outvoted*: its data is wrong. If no majority agrees, for example because one of
 //! three voters is down, nobody knows which data is wrong. The replicas that differ from the leader then stop, so that
@@ -53,6 +56,8 @@ pub(crate) struct HashReport {
     pub(crate) hashes: Vec<AppliedHash>,
     /// The highest index at which a majority of the voters has agreed with the sender.
     confirmed: LogIndex,
+    /// The version of the sender's state machine.
+    pub(crate) version: u32,
 }
 
 /// The index at which two replicas agree, or the index at which they differ.
@@ -125,18 +130,25 @@ struct Comparison {
 #[derive(Debug)]
 pub(crate) struct ConsistencyCheck {
     node: NodeId,
+    version: u32,
     pub(crate) hashes: RecentHashes,
     members: BTreeMap<NodeId, Comparison>,
 }
 
 impl ConsistencyCheck {
-    /// Starts with the tables' current state.
-    pub(crate) fn new(node: NodeId, applied: AppliedHash) -> ConsistencyCheck {
-        ConsistencyCheck { node, hashes: RecentHashes::new(applied), members: BTreeMap::new() }
+    /// Starts with the tables' current state. `version` is that of this node's state machine.
+    pub(crate) fn new(node: NodeId, version: u32, applied: AppliedHash) -> ConsistencyCheck {
+        ConsistencyCheck { node, version, hashes: RecentHashes::new(applied), members: BTreeMap::new() }
+    }
+
+    /// Forgets all comparisons, because the tables were replaced and may have had another history.
+    pub(crate) fn restart(&mut self, applied: AppliedHash) {
+        *self = ConsistencyCheck::new(self.node, self.version, applied);
     }
 
     pub(crate) fn report(&self, membership: &Membership) -> HashReport {
-        HashReport { hashes: self.hashes.0.iter().copied().collect(), confirmed: self.confirmed(membership) }
+        let hashes = self.hashes.0.iter().copied().collect();
+        HashReport { hashes, confirmed: self.confirmed(membership), version: self.version }
     }
 
     /// Returns the highest index at which a majority of the voters has agreed with this replica.
@@ -158,7 +170,12 @@ impl ConsistencyCheck {
         leader: Option<NodeId>,
     ) -> Result<(), Divergence> {
         self.members.retain(|node, _| membership.is_voter(*node));
-        let Some(outcome) = self.hashes.compare(&report.hashes).filter(|_| membership.is_voter(from)) else {
+        let mut hashes = report.hashes.clone();
+        if report.version != self.version {
+            // No state has this index, so only the entries are compared.
+            hashes.iter_mut().for_each(|hash| hash.state_index = LogIndex(u64::MAX));
+        }
+        let Some(outcome) = self.hashes.compare(&hashes).filter(|_| membership.is_voter(from)) else {
             return Ok(());
         };
         let confirmed = self.confirmed(membership);

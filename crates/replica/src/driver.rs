@@ -27,6 +27,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
 use crate::applier::{self, Applier, ApplierJob};
+use crate::backpressure::Backpressure;
 use crate::clock;
 use crate::completions::{Completion, SnapshotReply};
 use crate::consistency_check::{AppliedHash, ConsistencyCheck, SEND_INTERVAL};
@@ -41,6 +42,7 @@ use crate::receiver::{PeerContent, PeerMessage};
 use crate::role_metrics;
 use crate::snapshots::SnapshotHandle;
 use crate::timer::Timer;
+use crate::versions::Versions;
 use crate::watchdog::{Iteration, Watchdog};
 use crate::writer::LogChange;
 
@@ -137,6 +139,8 @@ pub(crate) struct SharedStatus {
     pub(crate) counters: Arc<Counters>,
     pub(crate) watchdog: Arc<Watchdog>,
     pub(crate) wanted_replies: Arc<WantedReplies>,
+    pub(crate) backpressure: Arc<Backpressure>,
+    pub(crate) versions: Arc<Versions>,
 }
 
 impl SharedStatus {
@@ -149,8 +153,8 @@ impl SharedStatus {
     pub(crate) fn new(status: StatusSnapshot, role: RoleChange) -> SharedStatus {
         let (status, role) = (watch::Sender::new(status), watch::Sender::new(role));
         let (status, role) = (Arc::new(status), Arc::new(role));
-        let (applied_membership, counters, watchdog, wanted_replies) = Default::default();
-        SharedStatus { status, role, applied_membership, counters, watchdog, wanted_replies }
+        let (applied_membership, counters, watchdog, wanted_replies, backpressure, versions) = Default::default();
+        SharedStatus { status, role, applied_membership, counters, watchdog, wanted_replies, backpressure, versions }
     }
 
     pub(crate) fn read(&self) -> StatusSnapshot {
@@ -316,6 +320,7 @@ impl<E: Engine> Driver<E> {
                 let EngineStatus { membership, leader, .. } = self.core.engine().status();
                 if membership.contains(from) {
                     self.consistency.on_report(from, &report, &membership, leader)?;
+                    self.shared.versions.on_report(from, report.version, &membership, clock::now());
                     self.record_lag(from, &report.hashes);
                 }
             }
@@ -378,8 +383,7 @@ impl<E: Engine> Driver<E> {
                 self.snapshots.on_finished(clock::now(), outcome, replies)
             }
             Completion::Installed(state) => {
-                // The replaced tables may have had another history.
-                self.consistency = ConsistencyCheck::new(self.node, (&state).into());
+                self.consistency.restart((&state).into());
                 self.snapshots.policy.taken(state.position.index);
                 self.trim(state.position)?;
                 self.snapshots.installations.installed(state);

@@ -59,8 +59,27 @@ pub enum FatalError {
     #[error("state machine failed: {0}")]
     Machine(#[source] PartError),
     /// The state machine panicked.
-    #[error("the state machine panicked")]
-    MachinePanicked,
+    #[error("the state machine panicked after entry {applied}: {message}; fix it, and start the node again")]
+    MachinePanicked {
+        /// The last index that the state machine has reported as applied.
+        applied: LogIndex,
+        /// The message of the panic.
+        message: String,
+    },
+    /// The replica was stopping, and the state machine did not return from its current work.
+    #[error("the state machine hangs after entry {applied}, and still holds the store; end the process to free it")]
+    MachineHangs {
+        /// The last index that the state machine has reported as applied.
+        applied: LogIndex,
+    },
+    /// A thread of the replica panicked, for example while it ran a task of the state machine.
+    #[error("the thread '{worker}' panicked: {message}; fix the cause, and start the node again")]
+    WorkerPanicked {
+        /// The name of the thread.
+        worker: &'static str,
+        /// The message of the panic.
+        message: String,
+    },
     /// The tables failed while a snapshot was taken.
     #[error("the tables failed under a snapshot: {0}")]
     SnapshotTake(#[source] PartError),
@@ -84,7 +103,7 @@ pub enum FatalError {
         /// The message of the panic.
         message: String,
     },
-    /// A thread or task of the replica ended without an error, usually because it panicked.
+    /// A thread or task of the replica ended without an error.
     #[error("the {worker} has ended")]
     WorkerEnded {
         /// The name of the thread or task.
@@ -143,6 +162,17 @@ impl fmt::Display for Divergence {
             )
         }
     }
+}
+
+/// Runs `work`, and returns the message if it panics. The caller must not use what `work` has changed after a panic.
+///
+/// # Errors
+/// Returns the message of the panic.
+pub fn catch_panic<R>(work: impl FnOnce() -> R) -> Result<R, String> {
+    std::panic::catch_unwind(std::panic::AssertUnwindSafe(work)).map_err(|panic| {
+        let text = panic.downcast_ref::<&str>().copied();
+        text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("no message").to_owned()
+    })
 }
 
 /// Adapts a variant of [`FatalError`] for `map_err`.

@@ -9,7 +9,7 @@ mod change_membership;
 mod leader_transfer;
 mod switch_engine;
 #[cfg(test)]
-mod test_harness;
+pub(crate) mod test_harness;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +23,7 @@ use consensus_api::{
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 
+use crate::backpressure::Admitted;
 use crate::clock;
 use crate::counters::ReplicaCounts;
 use crate::digest_worker::DigestReply;
@@ -200,6 +201,36 @@ impl Replica {
         }
     }
 
+    /// Admits a proposal if the state machine can apply the work ahead of it within `budget`. While the cost of a command
+    /// is only assumed, a proposal waits for the first measurement instead, and is never rejected as busy.
+    async fn admit(&self, budget: Duration) -> Result<Option<Admitted<'_>>, Rejection> {
+        let (backpressure, mut waited) = (&self.shared.backpressure, Duration::ZERO);
+        loop {
+            if let Some(lag) = self.lag_of_state_machine(budget) {
+                return Err(lag);
+            }
+            let members = self.shared.status.borrow().engine.membership.members.len();
+            match backpressure.admit(self.unapplied_entries(), members, budget) {
+                None if backpressure.is_measured() => return Err(Rejection::Busy),
+                None if waited < budget && self.pending.stopped().is_none() => tokio::time::sleep(RETRY_PAUSE).await,
+                admitted => return Ok(admitted),
+            }
+            waited += RETRY_PAUSE;
+        }
+    }
+
+    fn unapplied_entries(&self) -> u64 {
+        let status = self.shared.status.borrow();
+        status.engine.commit_index.0.saturating_sub(status.applied_index.0)
+    }
+
+    /// Returns a rejection if committed entries wait, and the state machine's current work has taken over `limit`.
+    fn lag_of_state_machine(&self, limit: Duration) -> Option<Rejection> {
+        let entries = self.unapplied_entries();
+        (entries > 0 && self.shared.watchdog.stalls().applier > limit)
+            .then_some(Rejection::StateMachineLags { entries })
+    }
+
     /// Pauses before a rejected request is retried. Returns early if the role or the members change.
     pub(crate) async fn pause(&self, pause: Duration, deadline: Instant) {
         let (mut role, mut status) = (self.shared.role.subscribe(), self.shared.status.subscribe());
@@ -256,6 +287,9 @@ pub(crate) fn millis(duration: Duration) -> u64 {
 #[async_trait]
 impl ReplicatedLog for Replica {
     async fn propose(&self, command: Bytes, timeout: Duration) -> Result<Applied, RequestError> {
+        let since = Instant::now();
+        let _admitted = self.admit(timeout / 2).await?;
+        let timeout = timeout.saturating_sub(since.elapsed());
         self.request_reply(timeout, OnNewLeader::Wait, |id| Request::Propose { id, data: command.clone() }).await
     }
 
@@ -287,9 +321,10 @@ impl ReplicatedLog for Replica {
                 Some(Response::Rejected(Rejection::NoLeader | Rejection::NotLeader { .. })) => needs_leader = true,
                 // The leader has changed, or a snapshot has replaced the read's entry. Repeat the read.
                 Some(Response::Unknown) | None if Instant::now() < deadline => {}
-                // A read changes nothing, so its outcome is never unknown: it lacked a quorum.
+                // A read changes nothing, so its outcome is never unknown. Without a quorum, the applier would be idle.
                 Some(Response::Unknown) | None => {
-                    return Err(Rejection::NoQuorum { waited_ms: millis(since.elapsed()) }.into());
+                    let no_quorum = Rejection::NoQuorum { waited_ms: millis(since.elapsed()) };
+                    return Err(self.lag_of_state_machine(Duration::ZERO).unwrap_or(no_quorum).into());
                 }
                 other => return Err(self.unexpected(other, since)),
             }
@@ -301,6 +336,7 @@ impl ReplicatedLog for Replica {
         let engine_name = self.engines.in_era(engine.ballot.era()).name;
         let mut status = ReplicaStatus::new(engine_name, self.node, engine);
         (status.applied_index, status.snapshot_index) = (applied_index, snapshot_index);
+        status.members_version = self.shared.versions.lowest(self.node, &status.engine.membership, clock::now);
         status.stalls = self.shared.watchdog.stalls();
         status
     }
@@ -358,7 +394,8 @@ impl ReplicatedLog for Replica {
     }
 
     fn events(&self) -> EventStream {
-        let role = self.shared.role.subscribe();
+        let mut role = self.shared.role.subscribe();
+        role.mark_changed();
         let stopped = self.stopped.clone();
         Box::pin(futures_util::stream::unfold(Some((role, stopped)), |state| async move {
             let (mut role, mut stopped) = state?;

@@ -49,6 +49,7 @@
 #![warn(clippy::disallowed_methods, clippy::disallowed_macros)]
 
 mod applier;
+mod backpressure;
 pub mod clock;
 mod completions;
 mod consistency_check;
@@ -75,18 +76,20 @@ mod receiver;
 mod recovery;
 mod repair;
 mod role_metrics;
+pub mod scrub;
 mod snapshots;
+mod supervisor;
 mod timer;
 pub mod transfer;
 mod transfer_task;
+mod versions;
 mod watchdog;
 mod writer;
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::mpsc as threads;
-use std::thread::JoinHandle;
 
 use consensus_api::{
     Engine, EngineConfig, LogIndex, LogRead, Membership, MonoTime, StoreError, StoreIdent, StoreStart, Transport,
@@ -95,21 +98,23 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
 use crate::applier::{Applier, ApplierJob};
-use crate::completions::{Completion, Completions};
+use crate::completions::Completions;
 use crate::consistency_check::ConsistencyCheck;
 use crate::digest_worker::{DIGEST_REQUESTS_MAX, DigestReply, DigestWorker};
 use crate::driver::{Driver, SharedStatus};
 use crate::error::fatal;
-use crate::handle::{ATTEMPT_TIMEOUT_MARGIN, SHUT_DOWN};
+use crate::handle::ATTEMPT_TIMEOUT_MARGIN;
 use crate::pending::Pending;
 use crate::receiver::PeerMessage;
 use crate::snapshots::{SnapshotDeps, SnapshotHandle, stored_bytes};
+use crate::supervisor::{ExitGuard, Shutdown, Worker, supervise, thread};
 use crate::transfer_task::TransferTask;
+use crate::versions::Versions;
 use crate::watchdog::Watchdog;
 use crate::writer::LogChange;
 
 pub use counters::ReplicaCounts;
-pub use error::{Difference, Divergence, FatalError, PartError, ReplicaError};
+pub use error::{Difference, Divergence, FatalError, PartError, ReplicaError, catch_panic};
 pub use factory::EngineFactory;
 pub use handle::Replica;
 pub use histogram::Histogram;
@@ -140,19 +145,6 @@ pub struct ReplicaConfig {
     pub requests_max: usize,
     /// When to take snapshots, and how to transfer them.
     pub snapshots: SnapshotSettings,
-}
-
-/// A worker thread.
-struct Worker {
-    name: &'static str,
-    thread: JoinHandle<Result<(), FatalError>>,
-}
-
-impl Worker {
-    /// Waits until the thread has ended. The error says why the replica must stop.
-    fn join(self) -> Result<(), FatalError> {
-        self.thread.join().unwrap_or(Err(FatalError::WorkerEnded { worker: self.name }))
-    }
 }
 
 /// The maximum number of peer messages queued for the engine's task.
@@ -197,20 +189,19 @@ pub fn start<E: Engine>(config: ReplicaConfig, parts: Parts) -> Result<Replica, 
 
     let transport = parts.transport.clone();
     let pending = Arc::new(Pending::new(node, boot, requests_max));
-    let shared = SharedStatus::of(&core, newest);
+    let version = parts.machine.version();
+    let shared = SharedStatus { versions: Arc::new(Versions::new(version)), ..SharedStatus::of(&core, newest) };
     *shared.counters.stored.lock() = stored;
     shared.applied_membership.lock().clone_from(&applied.membership);
     let (completion_sender, completions) = mpsc::unbounded_channel();
     let completion_sender = Completions(completion_sender);
-    let Threads { workers, changes, applier, jobs, log_reads, mut snapshots, digests, is_stopping } =
+    let Threads { workers, changes, applier, jobs, log_reads, mut snapshots, digests, shutdown } =
         start_threads(parts, settings, (core.applied(), newest), &pending, &completion_sender, &shared)?;
     snapshots.policy.count_stored(uncovered_bytes);
 
     let (request_sender, requests) = mpsc::channel(requests_max);
     let (inbox_sender, inbox) = mpsc::channel(INBOX_MAX);
     let (stopped_sender, stopped) = watch::channel(None);
-    let shutdown =
-        Shutdown { jobs: jobs.clone(), tasks: snapshots.tasks.clone(), digests: digests.clone(), is_stopping };
     let (tasks, watchdog) = (snapshots.tasks.clone(), shared.watchdog.clone());
     let receiver_task = spawn_receiver::<E>(transport.clone(), inbox_sender, tasks, watchdog, completion_sender);
     let driver = Driver {
@@ -230,7 +221,7 @@ pub fn start<E: Engine>(config: ReplicaConfig, parts: Parts) -> Result<Replica, 
         shared: shared.clone(),
         backlog: Default::default(),
         snapshots,
-        consistency: ConsistencyCheck::new(node, (&applied).into()),
+        consistency: ConsistencyCheck::new(node, version, (&applied).into()),
         hashes_sent_at: MonoTime::default(),
     };
     let driver = tokio::spawn(driver.run());
@@ -247,7 +238,7 @@ struct Threads {
     log_reads: threads::Sender<LogRead>,
     snapshots: SnapshotHandle,
     digests: threads::SyncSender<Option<DigestReply>>,
-    is_stopping: Arc<AtomicBool>,
+    shutdown: Shutdown,
 }
 
 /// Starts the worker threads. The applied index is `applied`, and the newest snapshot covers `newest`.
@@ -280,6 +271,14 @@ fn start_threads(
     let digest_worker =
         DigestWorker { requests: digest_requests, jobs: jobs.clone(), is_stopping: is_stopping.clone() };
     let (snapshots, snapshot_worker, transfer_worker) = snapshots::build(settings, newest, deps);
+    let shutdown = Shutdown {
+        jobs: jobs.clone(),
+        tasks: snapshots.tasks.clone(),
+        digests: digests.clone(),
+        is_stopping,
+        watchdog: shared.watchdog.clone(),
+        applied: applied.clone(),
+    };
     let applier = Arc::new(Mutex::new(Applier {
         machine,
         snapshots: store,
@@ -293,6 +292,8 @@ fn start_threads(
         membership: shared.applied_membership.clone(),
         counters: shared.counters.clone(),
         watchdog: shared.watchdog.clone(),
+        backpressure: shared.backpressure.clone(),
+        batches: Default::default(),
         epoch: 0,
         tick_interval: None,
         failure: None,
@@ -319,7 +320,7 @@ fn start_threads(
     if let Some(write) = table_writer {
         workers.push(thread("table-writer", completions, move || write().map_err(fatal(FatalError::Machine)))?);
     }
-    Ok(Threads { workers, changes, applier, jobs, log_reads, snapshots, digests, is_stopping })
+    Ok(Threads { workers, changes, applier, jobs, log_reads, snapshots, digests, shutdown })
 }
 
 fn spawn_receiver<E: Engine>(
@@ -333,86 +334,4 @@ fn spawn_receiver<E: Engine>(
         let _guard = ExitGuard { worker: "receiver", completions };
         receiver::run::<E>(transport, inbox, tasks, watchdog).await;
     })
-}
-
-/// Stops the threads that need a message to exit. The other threads exit when their channel closes.
-struct Shutdown {
-    jobs: threads::Sender<ApplierJob>,
-    tasks: threads::SyncSender<TransferTask>,
-    digests: threads::SyncSender<Option<DigestReply>>,
-    is_stopping: Arc<AtomicBool>,
-}
-
-impl Shutdown {
-    /// Tells the threads to exit. Blocks while a queue is full.
-    #[allow(clippy::disallowed_methods)] // Runs on a thread that may wait.
-    fn run(self) {
-        self.is_stopping.store(true, Ordering::Release);
-        // The threads may have ended already.
-        let _ = self.jobs.send(ApplierJob::Finish);
-        let _ = self.tasks.send(TransferTask::Finish);
-        let _ = self.digests.send(None);
-    }
-}
-
-/// Starts a thread. The driver learns at once when it ends, even by a panic.
-fn thread(
-    worker: &'static str,
-    completions: &Completions,
-    work: impl FnOnce() -> Result<(), FatalError> + Send + 'static,
-) -> Result<Worker, std::io::Error> {
-    let completions = completions.clone();
-    let thread = std::thread::Builder::new().name(worker.into()).spawn(move || {
-        let _guard = ExitGuard { worker, completions: completions.clone() };
-        let outcome = work();
-        if let Err(reason) = &outcome {
-            completions.send(Completion::Fatal(reason.clone()));
-        }
-        outcome
-    })?;
-    Ok(Worker { name: worker, thread })
-}
-
-/// Reports on drop that a worker has exited. After a normal shutdown nothing receives the report, and after an error
-/// the worker has already reported the cause.
-struct ExitGuard {
-    worker: &'static str,
-    completions: Completions,
-}
-
-impl Drop for ExitGuard {
-    fn drop(&mut self) {
-        self.completions.send(Completion::Fatal(FatalError::WorkerEnded { worker: self.worker }));
-    }
-}
-
-/// Waits for the engine's task to exit, then shuts the rest down in order: applies and flushes committed entries, fails
-/// pending requests, and closes the transport.
-async fn supervise(
-    driver: tokio::task::JoinHandle<Result<(), FatalError>>,
-    transport: Arc<dyn Transport>,
-    workers: Vec<Worker>,
-    shutdown: Shutdown,
-    pending: Arc<Pending>,
-    stopped: watch::Sender<Option<Result<(), FatalError>>>,
-    receiver_task: tokio::task::JoinHandle<()>,
-) {
-    let mut outcome =
-        driver.await.unwrap_or_else(|panic| Err(FatalError::EnginePanicked { message: panic.to_string() }));
-    let joined = tokio::task::spawn_blocking(move || {
-        shutdown.run();
-        workers.into_iter().map(Worker::join).collect::<Vec<_>>()
-    });
-    for ended in joined.await.unwrap_or_default() {
-        // The driver has exited, so this is the only place that can report a thread's error.
-        outcome = outcome.and(ended);
-    }
-    match &outcome {
-        Ok(()) => tracing::info!("replica stopped"),
-        Err(reason) => tracing::error!(%reason, "replica stopped"),
-    }
-    pending.stop(&outcome.as_ref().map_or_else(FatalError::to_string, |()| SHUT_DOWN.into()));
-    transport.close().await;
-    receiver_task.abort();
-    stopped.send_replace(Some(outcome));
 }

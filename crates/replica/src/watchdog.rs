@@ -53,8 +53,10 @@ pub(crate) struct Watchdog {
     pub(crate) engine: Since,
     /// When the oldest write that is in progress began.
     pub(crate) disk: Since,
-    /// When the applier's current job began.
+    /// When the applier's current job or batch began.
     pub(crate) applier: Since,
+    /// When the replica began to stop.
+    pub(crate) stop: Since,
 }
 
 /// A moment that one thread sets and others read.
@@ -66,7 +68,7 @@ impl Since {
         self.0.store(moment.map_or(0, |moment| moment.micros), Ordering::Relaxed);
     }
 
-    fn elapsed(&self, now: MonoTime) -> Duration {
+    pub(crate) fn elapsed(&self, now: MonoTime) -> Duration {
         match self.0.load(Ordering::Relaxed) {
             0 => Duration::ZERO,
             micros => now.since(MonoTime::from_micros(micros)),

@@ -13,12 +13,13 @@ use crate::certificates::Certificates;
 use crate::memory::Memory;
 use crate::metrics::{CountsSource, Metrics};
 use crate::read::Reader;
-use crate::scrub::{ScrubSettings, Scrubber};
+use crate::scrub::Scrubber;
 use crate::space::{Disk, SpaceMonitor};
 use crate::status::Status;
 use crate::tasks::{lease_expiry, membership_monitor, publish};
 use crate::watch::{RevisionSignal, Watches};
 use crate::write::{MvccWriter, Writer};
+use replica::scrub::Scrub;
 
 /// The dependencies from which a [`Service`] is built.
 pub struct Parts {
@@ -35,7 +36,7 @@ pub struct Parts {
     /// The store's snapshots, or `None` if they cannot be downloaded.
     pub backups: Option<Arc<dyn Backups>>,
     /// The search for damage on the disk, or `None` for a store in memory.
-    pub scrub: Option<ScrubSettings>,
+    pub scrub: Option<Arc<dyn Scrub>>,
     /// The node's certificates. Login tokens are signed and verified with them.
     pub certificates: Certificates,
     /// The source of the statistics for the metrics.
@@ -85,7 +86,6 @@ impl Service {
     pub async fn run(&self, wants_vote: bool, etcd_url: Option<String>) {
         tokio::join!(
             self.space.run(),
-            self.scrubber.run(),
             self.metrics.record_history(),
             membership_monitor::run(&self.backend, wants_vote),
             lease_expiry::run(&self.backend, &self.writer),

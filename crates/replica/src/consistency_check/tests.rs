@@ -59,7 +59,7 @@ fn stopped(voters: u64, states: &[u64]) -> Vec<(u64, bool)> {
     let member = |id: u64| (NodeId(id), Member { address: id.to_string(), store: StoreId(id.into()), priority: 0 });
     let membership = Membership::of_voters((1..=voters).map(member));
     let ids = || (1..=states.len() as u64).map(NodeId);
-    let mut checks: BTreeMap<_, _> = ids().map(|id| (id, ConsistencyCheck::new(id, hashes(8, 0, 0)))).collect();
+    let mut checks: BTreeMap<_, _> = ids().map(|id| (id, ConsistencyCheck::new(id, 0, hashes(8, 0, 0)))).collect();
     let mut stopped = Vec::new();
     for round in 0..10 {
         if round == 2 {
