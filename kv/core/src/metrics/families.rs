@@ -1,18 +1,13 @@
-//! Encodes a [`Reading`]: the log's position, the queues, the peers and the histograms.
+//! Encodes a [`Reading`]: the metrics that every node has, and those of the key-value service.
 
 use std::fmt;
 
-use consensus_api::Role;
-use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeGaugeValue, EncodeMetric, MetricEncoder, NoLabelSet, text};
+use node_metrics::encode::{counter, counters_by, gauge, gauges_by, histogram};
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
-use prometheus_client::metrics::info::Info;
-use prometheus_client::registry::Registry;
-use replica::Histogram;
 
-use super::format::{Format, to_classic};
-use super::{Reading, process};
+use super::{Counts, Format, Reading, process};
 use crate::limit::Limit;
 
 impl Reading {
@@ -21,34 +16,27 @@ impl Reading {
     /// # Errors
     /// [`fmt::Error`] if the Prometheus encoder fails.
     pub fn into_text(self, format: Format) -> Result<String, fmt::Error> {
-        let mut registry = Registry::default();
-        let engine = [("engine", self.status.engine_name.to_string())];
-        registry.register("quorate_engine", "The engine that runs", Info::new(engine));
-        let node = [("node", self.status.node.to_string()), ("version", env!("CARGO_PKG_VERSION").to_owned())];
-        registry.register("quorate_node", "The node's id and version", Info::new(node));
-        registry.register_collector(Box::new(self));
-        let mut text = String::new();
-        text::encode(&mut text, &registry)?;
-        Ok(match format {
-            Format::Classic => to_classic(&text),
-            Format::OpenMetrics => text,
-        })
+        node_metrics::to_text(&self.status.clone(), format, move |encoder| self.encode(encoder))
+    }
+
+    fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let (status, counts) = (&self.status, &self.counts);
+        node_metrics::encode_replica(encoder, status, &counts.replica)?;
+        node_metrics::encode_store(encoder, &counts.store)?;
+        node_metrics::encode_quic(encoder, status, &counts.transport, &counts.peers)?;
+        self.encode_state(encoder)?;
+        self.encode_memory(encoder)?;
+        self.encode_limits(encoder)?;
+        self.encode_durations(encoder)?;
+        encode_process(encoder)?;
+        gauges(counts).into_iter().try_for_each(|(name, help, value)| gauge(encoder, name, help, value))?;
+        let help = "Log lines dropped because standard error was not read";
+        counter(encoder, "quorate_dropped_log_lines", help, counts.dropped_log_lines)
     }
 
     fn encode_state(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let (status, engine, history) = (&self.status, &self.status.engine, self.history_usage);
+        let history = self.history_usage;
         for (name, help, value) in [
-            ("quorate_era", "How often the engine was switched", u64::from(engine.ballot.era().number)),
-            ("quorate_is_leader", "1 if this node leads", u64::from(engine.role == Role::Leader)),
-            ("quorate_has_leader", "1 if this node knows a leader", u64::from(engine.leader.is_some())),
-            ("quorate_ballot_round", "The term, or the round of the ballot", engine.ballot.round_in_era()),
-            ("quorate_voters", "Members that vote", engine.membership.voters.len() as u64),
-            ("quorate_last_index", "The last index of the log", engine.last_index.0),
-            ("quorate_commit_index", "The last index known to be committed", engine.commit_index.0),
-            ("quorate_applied_index", "The last applied index", status.applied_index.0),
-            ("quorate_snapshot_index", "The last index that a snapshot covers", status.snapshot_index.0),
-            ("quorate_trimmed_index", "The last index removed from the log", engine.base_index.0),
-            ("quorate_log_missing_entries", "Entries in the holes of the log", self.counts.replica.holes.entries),
             ("quorate_keys", "Keys in the store", self.keys),
             ("quorate_revision", "The revision of the store", self.revision),
             ("quorate_history_oldest_revision", "The oldest revision to watch from", history.oldest_revision),
@@ -63,21 +51,6 @@ impl Reading {
         Ok(())
     }
 
-    fn encode_queues(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let (replica, engine, stalls) = (&self.counts.replica, &self.status.engine, self.status.stalls);
-        let queues = [
-            ("requests", replica.pending_requests),
-            ("messages", replica.pending_messages),
-            ("disk", replica.pending_writes),
-            ("commit", engine.last_index.0.saturating_sub(engine.commit_index.0)),
-            ("apply", self.unapplied_entries()),
-        ];
-        gauges_by(encoder, "quorate_queue_length", "Items that wait in a queue", "queue", queues)?;
-        let stalls = [("engine", stalls.engine), ("disk", stalls.disk), ("applier", stalls.applier)];
-        let stalls = stalls.map(|(part, time)| (part, time.as_secs_f64()));
-        gauges_by(encoder, "quorate_stall_seconds", "How long a part has made no progress", "part", stalls)
-    }
-
     fn encode_memory(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let limits = self.memory.iter().map(|share| (share.name, share.limit_bytes as u64));
         gauges_by(encoder, "quorate_memory_limit_bytes", "The size of a share of --memory-mb", "share", limits)?;
@@ -89,44 +62,10 @@ impl Reading {
         let index_bytes_max = self.counts.space.index_bytes_max.unwrap_or(0);
         gauge(encoder, "quorate_index_limit_bytes", "The limit of the index of all keys", index_bytes_max)?;
         let (name, help) = ("quorate_limit_reached", "Requests and connections that have reached a limit");
-        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
-        for (limit, count) in Limit::counts() {
-            let labels = [("limit", limit)];
-            ConstCounter::new(count).encode(family.encode_family(&labels)?)?;
-        }
-        Ok(())
-    }
-
-    fn encode_scrub(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let scrub = &self.counts.store.scrub;
-        for (name, help, value) in [
-            ("quorate_scrub_bytes", "Bytes that the scrub has read", scrub.bytes),
-            ("quorate_scrub_passes", "Completed passes of the scrub", scrub.passes),
-            ("quorate_damaged_snapshots", "Snapshots deleted because they were damaged", scrub.damaged_snapshots),
-            ("quorate_table_repairs", "Times that damaged tables were replaced", scrub.table_repairs),
-        ] {
-            ConstCounter::new(value).encode(encoder.encode_descriptor(name, help, None, MetricType::Counter)?)?;
-        }
-        Ok(())
-    }
-
-    fn encode_peers(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let connected = self.peers().map(|peer| (peer, u64::from(self.is_connected(peer))));
-        gauges_by(encoder, "quorate_peer_connected", "1 if connected in both directions", "peer", connected)?;
-        let times = self.peers().filter_map(|peer| Some((peer, self.round_trip(peer)?.as_secs_f64())));
-        gauges_by(encoder, "quorate_peer_round_trip_seconds", "QUIC's smoothed round-trip time", "peer", times)?;
-        let lags = self.peers().filter_map(|peer| Some((peer, self.lag_entries(peer)?)));
-        gauges_by(encoder, "quorate_peer_lag_entries", "At a leader: committed entries that a peer lacks", "peer", lags)
+        counters_by(encoder, name, help, Limit::counts().into_iter().map(|(limit, count)| ([("limit", limit)], count)))
     }
 
     fn encode_durations(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let replica = &self.counts.replica;
-        for (name, help, durations) in [
-            ("quorate_log_sync_duration_seconds", "Time to write and sync a batch", &replica.sync_durations),
-            ("quorate_apply_duration_seconds", "Time to apply a batch of entries", &replica.apply_durations),
-        ] {
-            histogram(encoder.encode_descriptor(name, help, None, MetricType::Histogram)?, durations)?;
-        }
         let (name, help) = ("quorate_request_duration_seconds", "Time from a request's arrival to its response");
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
         let value = |variant: &dyn fmt::Debug| format!("{variant:?}").to_lowercase();
@@ -139,18 +78,35 @@ impl Reading {
     }
 }
 
-impl Collector for Reading {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        self.encode_state(&mut encoder)?;
-        self.encode_queues(&mut encoder)?;
-        self.encode_memory(&mut encoder)?;
-        self.encode_limits(&mut encoder)?;
-        self.encode_scrub(&mut encoder)?;
-        self.encode_peers(&mut encoder)?;
-        self.encode_durations(&mut encoder)?;
-        encode_process(&mut encoder)?;
-        self.counts.encode(encoder)
-    }
+/// Returns each gauge that has no labels: its name, its help text and its value.
+fn gauges(counts: &Counts) -> [(&'static str, &'static str, u64); 9] {
+    [
+        ("process_resident_memory_bytes", "Resident memory of the process", process::resident_bytes().unwrap_or(0)),
+        ("quorate_index_memory_bytes", "Approximate memory of the index of all keys", counts.usage.index_bytes),
+        (
+            "quorate_disk_available_bytes",
+            "Free space on the disk of the data directory",
+            counts.space.disk.available_bytes,
+        ),
+        ("quorate_disk_size_bytes", "Used and free space on that disk", counts.space.disk.size_bytes),
+        (
+            "quorate_disk_required_bytes",
+            "Free space below which the data may not grow",
+            counts.space.disk.required_bytes,
+        ),
+        ("quorate_quota_bytes", "The quota of keys and values, or 0", counts.space.quota_bytes.unwrap_or(0)),
+        ("quorate_quota_used_bytes", "The size of all keys and values", counts.usage.items_bytes),
+        (
+            "quorate_no_space",
+            "1 while new keys are rejected for lack of space",
+            counts.space.check(counts.usage).is_err().into(),
+        ),
+        (
+            "quorate_certificate_expiry_timestamp_seconds",
+            "When the node's certificate or its CA expires",
+            counts.certificate_expires_unix_s,
+        ),
+    ]
 }
 
 fn encode_process(encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
@@ -160,29 +116,47 @@ fn encode_process(encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
     ConstCounter::new(process::cpu_seconds()).encode(metric)
 }
 
-fn gauge(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: u64) -> fmt::Result {
-    let value = i64::try_from(value).unwrap_or(i64::MAX);
-    encoder.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&value)
-}
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::collections::BTreeSet;
 
-/// Encodes a gauge with one sample for each value of `label`.
-fn gauges_by(
-    encoder: &mut DescriptorEncoder<'_>,
-    name: &str,
-    help: &str,
-    label: &str,
-    values: impl IntoIterator<Item = (impl ToString, impl EncodeGaugeValue)>,
-) -> fmt::Result {
-    let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-    for (key, value) in values {
-        family.encode_family(&[(label, key.to_string())])?.encode_gauge(&value)?;
+    use consensus_api::Lane;
+
+    use super::*;
+    use crate::testing::FakeLog;
+
+    #[tokio::test]
+    async fn every_number_has_one_line() {
+        let mut counts = Counts::default();
+        counts.store.table_writes = 4;
+        counts.store.log.rewritten_bytes = 7;
+        counts.replica.elections_started = 2;
+        counts.replica.slow_iterations[1] = 3;
+        counts.dropped_log_lines = 6;
+        counts.transport.wire.lost_packets = 5;
+        counts.transport.lanes[Lane::Replication as usize].sent_bytes = 9;
+        let service = FakeLog::alone().service_with(|parts| parts.counts = Box::new(move || counts.clone()));
+        let mut reading = service.metrics().read();
+        reading.counts.usage.index_bytes = 8;
+        let text = reading.into_text(Format::OpenMetrics).unwrap();
+        for line in [
+            "quorate_log_rewritten_bytes_total 7",
+            "quorate_tables_writes_total 4",
+            "quorate_elections_started_total 2",
+            "quorate_wire_lost_packets_total 5",
+            "quorate_sent_bytes_total{lane=\"replication\"} 9",
+            "quorate_sent_bytes_total{lane=\"bulk\"} 0",
+            "quorate_leaderships_total 0",
+            "quorate_slow_iterations_total{thread=\"engine\",cause=\"message\"} 3",
+            "quorate_dropped_log_lines_total 6",
+            "quorate_index_memory_bytes 8",
+        ] {
+            assert!(text.lines().any(|found| found == line), "{line} is not in\n{text}");
+        }
+        let samples = text.lines().filter(|line| !line.starts_with('#'));
+        let series: Vec<_> = samples.map(|line| line.rsplit_once(' ').unwrap().0).collect();
+        assert_eq!(series.len(), BTreeSet::from_iter(&series).len());
+        assert_eq!(series.iter().filter(|name| name.contains("{lane=")).count(), 5 * Lane::ALL.len());
     }
-    Ok(())
-}
-
-fn histogram(mut metric: MetricEncoder<'_>, durations: &Histogram) -> fmt::Result {
-    // Since prometheus-client 0.25.2, only infinity is written as `+Inf`. Earlier versions required `f64::MAX`.
-    let bounds = Histogram::BOUNDS_US.into_iter().map(|micros| f64::from(micros) / 1e6).chain([f64::INFINITY]);
-    let buckets: Vec<(f64, u64)> = bounds.zip(durations.buckets).collect();
-    metric.encode_histogram::<NoLabelSet>(durations.sum.as_secs_f64(), durations.count(), &buckets, None)
 }

@@ -130,7 +130,7 @@ impl Reading {
 
     /// Returns whether this node and the peer are connected in both directions.
     pub fn is_connected(&self, peer: NodeId) -> bool {
-        self.counts.peers.get(&peer).is_some_and(|peer| peer.sending && peer.receiving)
+        self.counts.peers.get(&peer).is_some_and(transport_quic::PeerStatus::is_connected)
     }
 
     /// Returns QUIC's smoothed round-trip time to a connected peer.

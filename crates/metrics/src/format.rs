@@ -36,7 +36,7 @@ impl Format {
 
 /// Converts the OpenMetrics output of `prometheus-client` to the classic format. The samples are the same, but the
 /// classic format includes the suffix in a counter's name, and has neither the type `info` nor `# EOF`.
-pub(super) fn to_classic(open_metrics: &str) -> String {
+pub(crate) fn to_classic(open_metrics: &str) -> String {
     let (mut text, mut help) = (String::with_capacity(open_metrics.len()), "");
     for line in open_metrics.lines() {
         let after = |prefix: &str| line.strip_prefix(prefix)?.split_once(' ');
