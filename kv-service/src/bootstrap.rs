@@ -22,6 +22,7 @@ pub(crate) fn builder(config: &NodeConfig, engine: EngineFactory, certificates: 
         .listen(config.listen.to_string())
         .peers(config.peers.clone())
         .timing(config.timing.clone())
+        .scrub_bytes_per_second(config.scrub_bytes_per_second)
         .snapshots(config.snapshots.clone())
         .write_quorum(config.write_quorum)
         .engine_options(&config.engine_options)

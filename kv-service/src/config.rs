@@ -23,7 +23,6 @@ use crate::store::{self, StoreKind};
 use crate::telemetry::Telemetry;
 use addresses::Addresses;
 
-const SCRUB_RATE_DEFAULT: u64 = 4 << 20;
 /// Kubernetes expects a revision to stay readable for five minutes.
 const HISTORY_AGE_MS_DEFAULT: u64 = 300_000;
 
@@ -165,7 +164,9 @@ impl NodeConfig {
             connections_per_address: connections_per_address(settings.connections_per_address)?,
             snapshots,
             has_snapshot_bytes: settings.snapshot_bytes.is_some(),
-            scrub_bytes_per_second: NonZeroU64::new(settings.scrub_bytes_per_second.unwrap_or(SCRUB_RATE_DEFAULT)),
+            scrub_bytes_per_second: NonZeroU64::new(
+                settings.scrub_bytes_per_second.unwrap_or(replica::scrub::BYTES_PER_SECOND_DEFAULT),
+            ),
             seed: settings.seed,
             exit_with_parent: false,
             has_config_file: false,

@@ -67,20 +67,17 @@ async fn run_on<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
     if store.has_users() {
         transport.mark_has_users();
     }
-    let damage = store.table_damage();
-    if let Some(damage) = &damage
-        && !repair::replace_tables(&store, &ready, damage, &ports, &mut stop).await?
-    {
+    let Some(is_repaired) = repair::replace_tables(&ready, &ports, &mut stop).await? else {
         transport.close().await;
         return Ok(());
-    }
+    };
 
     let http_address = config.advertised_http(ports.http_address().port());
     let progress = watch::Sender::new(OPENING.to_owned());
     let starting = async { service::start(&config, ready, &store, &transport, certificates, http_address, &progress) };
     let Some(started) = ports.wait_for(starting, &progress, &mut stop).await else { return Ok(()) };
     let (node, service) = started?;
-    if damage.is_some() && !repair::apply_log(&node, &ports, &mut stop).await {
+    if is_repaired && !repair::apply_log(&node, &ports, &mut stop).await {
         node.replica().shutdown().await;
         return node.stopped().await.map_err(stop_error);
     }
@@ -125,7 +122,7 @@ async fn find_cluster<S: NodeStore>(
         .listen(ports.native_address().to_string())
         .service_address(config.advertised_http(ports.http_address().port()));
     let listening = builder.bind(store.clone()).await?;
-    let transport = listening.transport().clone();
+    let Some(transport) = listening.quic().cloned() else { unreachable!("the builder has selected QUIC") };
     background.spawn(certificates.clone().update_transport(transport.clone()));
     progress.send_replace(bootstrap::waiting_for(config));
     let finding = bootstrap::find_cluster(config, &ident, listening, certificates, &progress);

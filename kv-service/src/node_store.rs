@@ -7,11 +7,10 @@ use std::sync::Arc;
 
 use consensus_api::{EngineName, Era, StoreId, StoreIdent, StoreOwner};
 use kv_core::admin::Backups;
-use kv_core::scrub::Scrub;
 use kv_core::space::Disk;
 use kv_machine::read_applied;
 use memory::MemoryStore;
-use quorate::store::StartHistory;
+use quorate::store::SupervisedStore;
 
 use crate::config::NodeConfig;
 use crate::error::ServiceError;
@@ -28,7 +27,7 @@ pub(crate) struct StoredEngine {
 }
 
 /// A store that a node can run on.
-pub(crate) trait NodeStore: StartHistory + Sized {
+pub(crate) trait NodeStore: SupervisedStore + Sized {
     /// Opens the node's store. Fails if the data belongs to another node or first engine, or if the log is damaged.
     fn open(config: &NodeConfig, first_engine: EngineName) -> Result<Self, ServiceError>;
 
@@ -46,22 +45,6 @@ pub(crate) trait NodeStore: StartHistory + Sized {
     /// Returns the store's disk, if it has one.
     fn disk(self: Arc<Self>) -> Option<Arc<dyn Disk>> {
         None
-    }
-
-    /// Returns the search for damage, if the store has a disk.
-    fn scrub(self: Arc<Self>) -> Option<Arc<dyn Scrub>> {
-        None
-    }
-
-    /// Describes the known damage to the tables, which must then be replaced before they are used.
-    fn table_damage(&self) -> Option<String> {
-        None
-    }
-
-    /// Replaces damaged tables from the store's own snapshots or log. Returns false if a peer's snapshot is needed.
-    /// Blocks on the disk.
-    fn repair_tables(&self) -> Result<bool, ServiceError> {
-        Ok(false)
     }
 
     /// Returns whether the store records that the cluster has [users](crate::users).

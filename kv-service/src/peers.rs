@@ -9,7 +9,7 @@ use hyper::Method;
 use kv_api::protocol::MembersReply;
 use kv_core::Peers;
 use kv_core::certificates::Certificates;
-use transport_quic::{HandshakeRejection, QuicTransport, Rejection, RejectionCause};
+use transport_quic::QuicTransport;
 
 use crate::certificates;
 
@@ -36,13 +36,7 @@ impl Peers for QuicPeers {
     }
 
     fn is_removed(&self) -> bool {
-        let is_removal = |rejection: &Rejection| {
-            rejection.by_peer
-                && matches!(rejection.cause, RejectionCause::Hello(HandshakeRejection::UnknownNode { .. }))
-        };
-        // A peer that rejected this node may have exited since, so a rejection counts only while no peer is connected.
-        let is_connected = self.transport.peers().values().any(|peer| peer.sending || peer.receiving);
-        !is_connected && self.transport.rejections().borrow().values().any(is_removal)
+        self.transport.is_removed()
     }
 
     async fn members_at(&self, node: NodeId, timeout: Duration) -> Option<MembersReply> {

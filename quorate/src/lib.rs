@@ -1,65 +1,74 @@
 //! Replicates a state machine with Raft, Multi-Paxos or QuePaxa, durably and over the network.
 //!
-//! Implement [`InMemoryStateMachine`], start a [`Node`] on each machine with a [`Builder`], and propose commands at any
-//! node. `docs/embedding.md` leads through a whole program.
+//! Implement [`InMemoryStateMachine`] or [`OnDiskStateMachine`], start a [`Node`] on each machine with a [`Builder`], and
+//! propose commands at any node. `docs/embedding.md` leads through a whole program.
 //!
-//! ```no_run
-//! # #[cfg(all(feature = "rocksdb", feature = "quic"))]
-//! # async fn example(machine: impl quorate::InMemoryStateMachine) -> Result<(), quorate::BoxError> {
-//! use quorate::{Builder, NodeId, RAFT, Security};
+//! ```
+//! use quorate::testing::Cluster;
+//! use quorate::{Context, InMemoryStateMachine, RAFT};
 //!
-//! let node = Builder::new(NodeId(1), RAFT, Security::Certificates("/etc/app/tls".into()))
-//!     .peers([(NodeId(1), "10.0.0.1:7000"), (NodeId(2), "10.0.0.2:7000"), (NodeId(3), "10.0.0.3:7000")])
-//!     .start("/var/lib/app", machine)
-//!     .await?;
-//! let applied = node.propose("a command").await?;
-//! println!("entry {}: {:?}", applied.index, applied.reply);
-//! node.shutdown().await?;
+//! #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+//! struct Counter(i64);
+//!
+//! impl InMemoryStateMachine for Counter {
+//!     type Command = i64;
+//!     type Reply = i64;
+//!
+//!     fn apply(&mut self, number: i64, _: Context) -> i64 {
+//!         self.0 = self.0.wrapping_add(number);
+//!         self.0
+//!     }
+//! }
+//!
+//! # #[tokio::main]
+//! # async fn main() -> Result<(), quorate::BoxError> {
+//! let cluster = Cluster::start(RAFT, 3, Counter::default()).await?;
+//! assert_eq!(cluster.node(1).propose(5).await?, 5);
+//! assert_eq!(cluster.node(2).read(|counter| counter.0).await?, 5);
 //! # Ok(())
 //! # }
 //! ```
 //!
 //! # Features
 //!
-//! The engines [`RAFT`], [`MULTI_PAXOS`] and [`QUEPAXA`] are always included. All features are on by default, and each
-//! works without the others.
+//! Both features are on by default, and each works without the other. Without them the crate is pure Rust, and a node runs
+//! on the [`store`] and the [`transport`] in memory, or on your own.
 //!
-//! | feature | adds |
-//! | --- | --- |
-//! | `quic` | the transport, and [`Builder`] |
-//! | `rocksdb` | the store on disk; together with `quic`, [`Builder::start`] and [`Builder::join`] |
-//! | `memory` | a store and a transport within one process, for tests |
+//! | feature | adds | needs |
+//! | --- | --- | --- |
+//! | `quic` | the transport between processes, which a `Security` selects | a C compiler |
+//! | `rocksdb` | the store on disk, which a path selects | a C++ compiler and libclang |
 //!
 //! # Lower layers
 //!
-//! [`Builder::bind`] takes any [`store`], and any [`StateMachine`](store::StateMachine), such as a state machine that
-//! keeps its data in tables on disk. To write an engine, a store or a transport, depend on `quorate-consensus-api`; to
-//! run a replica over another transport, depend on `quorate-replica`.
+//! [`Ready::start_with`] runs a [`StateMachine`](store::StateMachine) that takes its commands as bytes. To write an engine,
+//! a store or a transport, depend on `quorate-consensus-api`.
 
 #![warn(missing_docs)]
 #![warn(clippy::disallowed_methods, clippy::disallowed_macros)]
 
-pub mod conformance;
 pub mod engine;
 mod machine;
-#[cfg(feature = "quic")]
 mod node;
 pub mod store;
-#[cfg(feature = "quic")]
+pub mod testing;
 pub mod transport;
 
 pub use consensus_api::{
-    Applied, LeaseTiming, Limits, LogIndex, MemberChange, MemberError, NodeId, ReadMode, Rejection, ReplicaStatus,
-    ReplicatedLog, RequestError, Timing, WriteQuorum,
+    Ballot, LeaseTiming, Limits, LogIndex, LogTime, MemberChange, MemberError, NodeId, ReadMode, Rejection,
+    ReplicaStatus, ReplicatedLog, RequestError, StoreError, Timing, WriteQuorum,
 };
 pub use replica::{Difference, Divergence, FatalError, SnapshotSettings};
 
 pub use engine::{MULTI_PAXOS, QUEPAXA, RAFT};
-pub use machine::{BoxError, InMemoryStateMachine, MachineError};
+pub use machine::{
+    BoxError, Context, InMemoryStateMachine, Machine, MachineError, OnDisk, OnDiskStateMachine, Records, Snapshot,
+};
 #[cfg(feature = "quic")]
+pub use node::Security;
 pub use node::{
     Builder, JoinRequest, JoinTicket, Listening, MembershipError, Node, OldClusterError, ParseJoinError, Ready,
-    Security, StartError, StopError,
+    StartError, StatusWatch, StopError,
 };
 // The recovery of the key-value service needs this.
 #[cfg(feature = "quic")]

@@ -1,89 +1,96 @@
-//! State machines that keep their whole state in memory.
+//! State machines with typed commands, and the adapter that runs them on a replica.
 //!
 //! ```text
-//!   committed entries ──▶ Adapter ──commands──▶ InMemoryStateMachine ◀── Reader
-//!                            │ before a snapshot, and at shutdown
-//!                            ▼
-//!                         tables: the applied state, and the bytes of `snapshot`
+//!   committed entries ──▶ Adapter ──▶ sessions: is the command new? ──▶ Executor ──▶ the program's state machine
+//!                            │                                                              ▲
+//!                            ▼                                                              │
+//!                         tables: the applied state, the sessions, the saved state        Reader
 //! ```
 //!
-//! A program implements [`InMemoryStateMachine`]. The other items are only needed to run such a state machine on a
-//! store that the program opens itself: open the store with [`TABLES`] and [`read_applied`].
-
-use consensus_api::StoreError;
+//! A program implements [`InMemoryStateMachine`] or [`OnDiskStateMachine`].
 
 mod adapter;
+mod checkpoint;
+pub(crate) mod encoding;
+mod envelope;
+mod error;
+mod executor;
+mod fingerprint;
+mod in_memory;
+mod on_disk;
 mod reader;
+mod records;
+mod sessions;
+mod snapshot;
 mod state_hash;
 mod tables;
+#[cfg(test)]
+mod tests;
 
-pub use adapter::Adapter;
-pub use reader::Reader;
+use std::sync::Arc;
+
+use consensus_api::{LogIndex, LogTime, StoreError, Tables};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+pub(crate) use adapter::{Adapter, Progress};
+pub(crate) use envelope::{AGE_MAX, Envelope, Outcome, SessionId};
+pub use error::MachineError;
+use executor::Executor;
+pub(crate) use fingerprint::fingerprint;
+pub use in_memory::InMemoryStateMachine;
+pub use on_disk::{OnDisk, OnDiskStateMachine};
+pub(crate) use reader::Reader;
+pub use records::Records;
+pub(crate) use sessions::KEYS_MAX;
+pub use snapshot::Snapshot;
 pub use tables::{TABLES, read_applied};
 
 /// Any error that can be sent to another thread.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// A deterministic state machine whose whole state is in memory.
-///
-/// Every node must start with the same initial state. [`conformance::check`](crate::conformance::check) tests the rules
-/// of the required methods. They run on their own thread, so a slow call delays requests but no heartbeats. A panic stops
-/// the node.
-pub trait InMemoryStateMachine: Send + Sync + 'static {
-    /// Executes a committed command, and returns the reply for its proposer.
-    ///
-    /// The new state and the reply must depend only on the current state and the command: use no clock, no random
-    /// numbers and no iteration order of a `HashMap`. Nodes compare their [states](Self::fingerprint), but not their
-    /// replies, so a new build may word a reply differently. Reply to an invalid command with an error of your own. Do not
-    /// panic, because every node would execute the command again after each restart.
-    fn apply(&mut self, command: &[u8]) -> Vec<u8>;
-
-    /// Encodes the whole state. Equal states must give equal bytes.
-    fn snapshot(&self) -> Vec<u8>;
-
-    /// Replaces the whole state with the state in `snapshot`, which this node or another node has encoded.
-    ///
-    /// # Errors
-    /// Fails if the bytes cannot be decoded, for example because a later build has written them. The node then stops.
-    fn restore(&mut self, snapshot: &[u8]) -> Result<(), BoxError>;
-
-    /// Returns the bytes by which nodes compare their states. A node whose fingerprint differs from that of the majority
-    /// stops, and its directory never opens again. So equal states must give equal bytes **in all builds that run
-    /// together**.
-    ///
-    /// The default is the [`snapshot`](Self::snapshot). A build that changes the snapshot's encoding must override this
-    /// method, and return the old encoding. A large state can return a checksum that `apply` maintains.
-    ///
-    /// While commands arrive, a node calls this method once a second, or less often so that it encodes at most 4 MiB per
-    /// second on average.
-    fn fingerprint(&self) -> Vec<u8> {
-        self.snapshot()
-    }
-}
-
-/// The reason why the state of an [`InMemoryStateMachine`] cannot be saved or loaded.
-#[derive(Debug, thiserror::Error)]
+/// Describes the entry whose command is being applied. All nodes see the same values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum MachineError {
-    /// The store failed to read or write the tables.
-    #[error("{0}")]
-    Tables(#[source] BoxError),
-    /// The record of the applied state cannot be encoded or decoded.
-    #[error("the applied state is invalid: {0}; check that this program has written the data directory")]
-    AppliedState(#[from] consensus_api::codec::CodecError),
-    /// A part of the saved state is missing from the tables.
-    #[error("chunk {chunk} of the saved state is missing; {}", consensus_api::REPLACE_NODE)]
-    MissingChunk {
-        /// The number of the missing chunk, from zero.
-        chunk: u64,
-    },
-    /// [`InMemoryStateMachine::restore`] failed.
-    #[error("cannot restore the state from a snapshot: {0}; run a build that reads the snapshots of all nodes")]
-    Restore(#[source] BoxError),
+pub struct Context {
+    /// The index of the entry. It grows with each command, with gaps, so it can serve as a unique id.
+    pub index: LogIndex,
+    /// The time of the entry. Use it in place of a clock. It is not a date: it never decreases, and it stands still
+    /// while the cluster is down.
+    pub log_time: LogTime,
+    /// The highest [required version](InMemoryStateMachine::required_version) of all commands so far, including this
+    /// command. A new build may change what an existing command does only if this has reached the build's version.
+    pub version: u32,
 }
 
-impl From<MachineError> for StoreError {
-    fn from(error: MachineError) -> StoreError {
-        StoreError::fatal(error)
+impl Context {
+    /// Creates a context, for a test that calls `apply` itself.
+    pub fn new(index: LogIndex, log_time: LogTime, version: u32) -> Context {
+        Context { index, log_time, version }
     }
+}
+
+/// A state machine that a [`Node`](crate::Node) can run: any [`InMemoryStateMachine`], or an [`OnDiskStateMachine`] in
+/// [`OnDisk`]. Other crates cannot implement this trait.
+pub trait Machine: Clone + Send + Sync + 'static {
+    /// The state machine's `Command`.
+    type Input: Serialize + DeserializeOwned + Send + 'static;
+    /// The state machine's `Reply`.
+    type Output: Serialize + DeserializeOwned + Send + 'static;
+    /// What a read sees: the state machine itself, or its [`Records`].
+    type State;
+
+    #[doc(hidden)]
+    fn version_for(command: &Self::Input) -> u32;
+
+    #[doc(hidden)]
+    fn executor(machine: Reader<Self>, tables: Arc<dyn Tables>) -> Box<dyn Executor>;
+
+    /// Calls `read` with the state. `tables` is `None` once the store is closed.
+    #[doc(hidden)]
+    fn with_state<R>(
+        &self,
+        tables: impl FnOnce() -> Option<Arc<dyn Tables>>,
+        read: impl FnOnce(&Self::State) -> R,
+    ) -> Result<R, StoreError>;
 }

@@ -1,36 +1,41 @@
-//! A durable replica on QUIC, from its first start to its shutdown.
+//! A replica from its first start to its shutdown.
 //!
 //! ```text
 //!   Builder ──bind──▶ Listening ──bootstrap or join──▶ Ready ──start──▶ Node
 //!   settings          the store is open,               the cluster      the engine runs, and a supervisor
-//!                     and peers can connect            is known         watches the peers' handshakes
+//!                     and peers can connect            is known         watches the store and the peers
 //! ```
 //!
-//! `directory` takes all steps at once, on RocksDB.
+//! `open` takes all steps at once.
 
-mod address_update;
-mod bootstrap;
 mod builder;
 #[cfg(feature = "rocksdb")]
 mod directory;
 mod error;
+mod greeter;
 mod handle;
 mod join;
+mod link;
 mod members;
-mod old_cluster;
-mod outdated_store;
-mod repair;
-mod security;
+mod open;
+mod proposer;
+#[cfg(feature = "quic")]
+mod quic;
+mod removal;
 mod settings;
 mod startup;
 mod store;
 mod supervisor;
+mod watch;
 
 pub use builder::Builder;
 pub use error::{MembershipError, OldClusterError, StartError, StopError};
 pub use handle::Node;
 pub use join::{JoinRequest, JoinTicket, ParseJoinError};
-pub use outdated_store::successor_cluster;
-pub use security::Security;
+pub use link::Network;
+pub use open::{InMemory, OpenStore};
+#[cfg(feature = "quic")]
+pub use quic::{Security, successor_cluster};
 pub use startup::{Listening, Ready};
-pub use store::StartHistory;
+pub use store::SupervisedStore;
+pub use watch::StatusWatch;

@@ -1,11 +1,10 @@
-//! The stores that [`Builder::bind`](crate::Builder::bind) takes, and the state machines that run on their tables.
+//! The stores that a node can run on, and the byte interface for a state machine that manages their tables itself.
 
-pub use consensus_api::{StateMachine, Store, StoreError, StoreId, StoreOwner};
-#[cfg(feature = "memory")]
+pub use consensus_api::{StateMachine, Store, StoreId, StoreOwner};
 pub use memory::MemoryStore;
+pub use replica::scrub::{Scrub, ScrubPass};
 #[cfg(feature = "rocksdb")]
 pub use storage_rocks::{RocksStore, StorageError, StoreOptions};
 
-pub use crate::machine::{Adapter, Reader, TABLES, read_applied};
-#[cfg(feature = "quic")]
-pub use crate::node::StartHistory;
+pub use crate::machine::{TABLES, read_applied};
+pub use crate::node::{InMemory, OpenStore, SupervisedStore};

@@ -38,6 +38,7 @@ const LANE_BYTES_MAX: usize = 16 << 20;
 #[derive(Clone, Default)]
 pub struct MemoryNetwork {
     inboxes: Arc<Mutex<BTreeMap<NodeId, Arc<Inbox>>>>,
+    isolated: Arc<Mutex<BTreeSet<NodeId>>>,
 }
 
 #[derive(Default)]
@@ -73,12 +74,27 @@ impl MemoryNetwork {
         self.inboxes.lock().insert(node, inbox.clone());
         MemoryTransport { node, network: self.clone(), inbox, members: Mutex::default() }
     }
+
+    /// Drops all messages from and to a node, until [`heal`](MemoryNetwork::heal) is called.
+    pub fn isolate(&self, node: NodeId) {
+        self.isolated.lock().insert(node);
+    }
+
+    /// Returns whether a node is [isolated](MemoryNetwork::isolate).
+    pub fn is_isolated(&self, node: NodeId) -> bool {
+        self.isolated.lock().contains(&node)
+    }
+
+    /// Ends the isolation of all nodes.
+    pub fn heal(&self) {
+        self.isolated.lock().clear();
+    }
 }
 
 #[async_trait]
 impl Transport for MemoryTransport {
     fn send(&self, to: NodeId, lane: Lane, payload: Bytes) {
-        if !self.members.lock().contains(&to) {
+        if !self.members.lock().contains(&to) || self.network.is_isolated(self.node) || self.network.is_isolated(to) {
             return;
         }
         let Some(inbox) = self.network.inboxes.lock().get(&to).cloned() else { return };

@@ -6,7 +6,6 @@ use consensus_api::{ClusterId, StateMachine, StoreIdent};
 use kv_core::certificates::Certificates;
 use kv_core::memory::Share;
 use kv_core::metrics::{Counts, CountsSource};
-use kv_core::scrub::ScrubSettings;
 use kv_core::watch::RevisionSignal;
 use kv_core::{Identity, Parts, Service, Settings};
 use kv_machine::{IndexProgress, KvError, KvMachine};
@@ -50,7 +49,6 @@ pub(super) fn start<S: NodeStore>(
     let node = ready.start_with(machine)?;
     let peers =
         QuicPeers { node: config.node, http_address, transport: transport.clone(), certificates: certificates.clone() };
-    let bytes_per_second = config.scrub_bytes_per_second;
     let parts = Parts {
         log: node.replica().clone(),
         kv,
@@ -58,7 +56,7 @@ pub(super) fn start<S: NodeStore>(
         peers: Arc::new(peers),
         disk: store.clone().disk(),
         backups: store.backups(),
-        scrub: store.clone().scrub().map(|store| ScrubSettings { store, bytes_per_second }),
+        scrub: store.clone().scrub(),
         certificates,
         counts: counts(&node, store.clone(), transport.clone()),
         settings,

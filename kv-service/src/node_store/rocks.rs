@@ -9,7 +9,6 @@ use consensus_api::{
 use kv_core::BoxError;
 use kv_core::admin::Backups;
 use kv_core::memory::Share;
-use kv_core::scrub::{Scrub, ScrubPass};
 use kv_core::space::{Disk, DiskSpace};
 use kv_machine::{read_applied, schema};
 use storage_rocks::{RocksSnapshots, RocksStore, StoreOptions};
@@ -56,18 +55,6 @@ impl NodeStore for RocksStore {
 
     fn disk(self: Arc<Self>) -> Option<Arc<dyn Disk>> {
         Some(Arc::new(RocksDisk(self)))
-    }
-
-    fn scrub(self: Arc<Self>) -> Option<Arc<dyn Scrub>> {
-        Some(Arc::new(RocksDisk(self)))
-    }
-
-    fn table_damage(&self) -> Option<String> {
-        RocksStore::table_damage(self)
-    }
-
-    fn repair_tables(&self) -> Result<bool, ServiceError> {
-        RocksStore::repair_tables(self).map_err(ServiceError::storage)
     }
 
     fn has_users(&self) -> bool {
@@ -120,17 +107,6 @@ impl Disk for RocksDisk {
 
     fn rewrite_all_values(&self) -> Result<bool, BoxError> {
         Ok(self.0.rewrite_all_values()?)
-    }
-}
-
-impl Scrub for RocksDisk {
-    fn begin(&self) -> ScrubPass {
-        let (store, mut pass) = (self.0.clone(), self.0.begin_scrub());
-        Box::new(move || pass.step(&store).map_err(BoxError::from))
-    }
-
-    fn table_damage(&self) -> Option<String> {
-        RocksStore::table_damage(&self.0)
     }
 }
 

@@ -30,9 +30,11 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
     ("memory", &["consensus-api"], &["rocksdb", "quinn"]),
     ("transport-quic", &["consensus-api"], &["rocksdb"]),
     ("replica", &["consensus-api", "memory"], &["rocksdb", "quinn", "kv-machine", "memory"]),
+    ("metrics", &["consensus-api", "replica", "transport-quic"], &["rocksdb"]),
     (
         "quorate",
         &[
+            "metrics",
             "consensus-api",
             "engine-core",
             "engine-raft",
@@ -54,7 +56,7 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
     // The core knows no client protocol and no store. Front ends do not know each other.
     (
         "kv-core",
-        &["consensus-api", "kv-api", "kv-machine", "replica", "memory", "transport-quic"],
+        &["consensus-api", "kv-api", "kv-machine", "replica", "memory", "metrics", "transport-quic"],
         &["rocksdb", "axum", "hyper", "tonic", "kv-client"],
     ),
     (

@@ -1,11 +1,11 @@
-//! Shares an in-memory state machine between the applier's thread and the tasks that read it.
+//! Shares a state machine between the applier's thread and the tasks that read it.
 
 use std::sync::Arc;
 
 use consensus_api::RequestError;
-// A large batch or snapshot holds the lock for long. A reader must then yield, because it may share its thread with the
+// A slow command or a restore holds the lock for long. A reader must then yield, because it may share its thread with the
 // engine.
-use tokio::sync::RwLock;
+use tokio::sync::{RwLock, RwLockReadGuard};
 
 /// Reads a state machine while a replica applies commands to it. Clones read the same state machine.
 pub struct Reader<M>(Arc<RwLock<State<M>>>);
@@ -21,27 +21,25 @@ impl<M> Reader<M> {
         Reader(Arc::new(RwLock::new(State { machine, is_intact: true })))
     }
 
-    /// Calls `read` with this node's current state, which may lack recent writes unless a read barrier came first. No
-    /// command is applied during the call, so keep it short.
+    /// Waits until no command is being applied, and keeps further commands from being applied.
     ///
     /// # Errors
     /// Returns [`RequestError::Stopped`] if the state machine has panicked or has failed to restore a snapshot.
-    pub async fn read<R>(&self, read: impl FnOnce(&M) -> R) -> Result<R, RequestError> {
+    pub(crate) async fn lock(&self) -> Result<RwLockReadGuard<'_, M>, RequestError> {
         let state = self.0.read().await;
-        if !state.is_intact {
-            return Err(RequestError::Stopped { reason: "the state machine has failed".into() });
-        }
-        Ok(read(&state.machine))
+        RwLockReadGuard::try_map(state, |state| state.is_intact.then_some(&state.machine))
+            .map_err(|_| RequestError::Stopped { reason: "the state machine has failed".into() })
     }
 
     /// Reads the state machine from the applier's thread.
     pub(super) fn blocking_read<R>(&self, read: impl FnOnce(&M) -> R) -> R {
-        read(&self.0.blocking_read().machine)
+        // A simulation runs on its caller's thread, which may be a task and must then not block.
+        read(&self.0.try_read().unwrap_or_else(|_| self.0.blocking_read()).machine)
     }
 
     /// Changes the state machine from the applier's thread.
     pub(super) fn blocking_change<R, E>(&self, change: impl FnOnce(&mut M) -> Result<R, E>) -> Result<R, E> {
-        let mut state = self.0.blocking_write();
+        let mut state = self.0.try_write().unwrap_or_else(|_| self.0.blocking_write());
         state.is_intact = false;
         let result = change(&mut state.machine)?;
         state.is_intact = true;

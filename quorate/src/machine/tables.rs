@@ -1,86 +1,188 @@
-//! The format in which an in-memory state machine is saved in a store's tables.
+//! The format in which a state machine with typed commands is stored in a store's tables.
 //!
 //! ```text
-//!   "applied"          ──▶ Header: the applied state, and the number of chunks
-//!   "chunk" + number   ──▶ the next part of the state machine's snapshot
+//!   state      "applied"                 ──▶ Header: the applied state, and where the stream is
+//!              "chunk" + side + number   ──▶ the next part of the stream of a state in memory
+//!   sessions   see `sessions`
+//!   records    see `records`
 //! ```
 //!
-//! One batch writes all records, so the tables always hold the state as of one index.
+//! A new stream is written in many batches, to the side that the header does not name. One last batch switches the header,
+//! and deletes the other side. So the tables always hold the state as of one index.
 
-use std::error::Error;
+use std::io::{self, Read, Write};
 
-use bytes::Bytes;
-use consensus_api::{AppliedState, Table, TableBatch, TableRead, Tables, codec};
+use bytes::{Buf, Bytes};
+use consensus_api::{
+    AppliedMembership, AppliedState, DuplicateFilter, LogId, LogIndex, LogTime, StoreError, Table, TableBatch,
+    TableRead, Tables, codec,
+};
+use serde::{Deserialize, Serialize};
 
 use super::{BoxError, MachineError};
 
-/// The names of the tables that a store needs for an [`InMemoryStateMachine`](super::InMemoryStateMachine).
-pub const TABLES: &[&str] = &["state"];
+/// The names of the tables that a store needs for a [`Machine`](super::Machine).
+pub const TABLES: &[&str] = &["state", "sessions", "records"];
 
-const STATE: Table = Table(0);
+pub(super) const STATE: Table = Table(0);
+pub(super) const SESSIONS: Table = Table(1);
+pub(super) const RECORDS: Table = Table(2);
+
 const HEADER_KEY: &[u8] = b"applied";
-/// The state is split, because a store reads and compresses each value as a whole.
+/// A stream is split, because a store reads and compresses each value as a whole.
 const CHUNK_BYTES: usize = 1 << 20;
+/// A stream is flushed after this many chunks. An encoder is faster than a disk, and would fill all write buffers.
+const CHUNKS_PER_FLUSH: u64 = 6;
 
-struct Header {
+/// Where a stream is.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Stream {
+    side: bool,
     chunks: u64,
-    applied: AppliedState,
+}
+
+impl Stream {
+    fn key(self, chunk: u64) -> Vec<u8> {
+        [b"chunk".as_slice(), &[u8::from(self.side)], &chunk.to_be_bytes()].concat()
+    }
+
+    pub(super) fn delete(self, batch: &mut TableBatch) {
+        (0..self.chunks).for_each(|chunk| batch.delete(STATE, self.key(chunk)));
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Header {
+    /// The highest version that an executed command has required.
+    pub(super) version: u32,
+    pub(super) is_on_disk: bool,
+    pub(super) stream: Stream,
+    applied: (LogId, LogTime, u64, Option<AppliedMembership>, DuplicateFilter),
 }
 
 impl Header {
-    fn read<T: TableRead + ?Sized>(tables: &T) -> Result<Option<Header>, MachineError> {
-        let Some(bytes) = tables.get(STATE, HEADER_KEY).map_err(failed)? else { return Ok(None) };
-        let (chunks, position, log_time, hash, membership, duplicates) = codec::decode(&bytes)?;
-        Ok(Some(Header {
-            chunks,
-            applied: AppliedState { position, log_time, hash, membership, duplicates, ..AppliedState::default() },
-        }))
+    pub(super) fn new(applied: &AppliedState, version: u32, is_on_disk: bool) -> Header {
+        let AppliedState { position, log_time, hash, membership, duplicates, .. } = applied.clone();
+        let applied = (position, log_time, hash, membership, duplicates);
+        Header { version, is_on_disk, stream: Stream::default(), applied }
     }
 
-    fn encode(self) -> Result<Bytes, MachineError> {
-        let AppliedState { position, log_time, hash, membership, duplicates, .. } = self.applied;
-        Ok(codec::encode(&(self.chunks, position, log_time, hash, membership, duplicates))?)
+    /// Returns `None` if the tables are blank.
+    pub(super) fn read<T: TableRead + ?Sized>(tables: &T) -> Result<Option<Header>, MachineError> {
+        Ok(tables.get(STATE, HEADER_KEY)?.map(|bytes| codec::decode(&bytes)).transpose()?)
+    }
+
+    /// Returns the applied index that would survive a power failure.
+    pub(super) fn persisted(tables: &dyn Tables) -> Result<LogIndex, MachineError> {
+        let Some(bytes) = tables.get_persisted(STATE, HEADER_KEY)? else { return Ok(LogIndex::ZERO) };
+        Ok(codec::decode::<Header>(&bytes)?.applied.0.index)
+    }
+
+    pub(super) fn put(&self, batch: &mut TableBatch) -> Result<(), MachineError> {
+        batch.put(STATE, HEADER_KEY, codec::encode(self)?);
+        Ok(())
+    }
+
+    pub(super) fn into_applied(self) -> AppliedState {
+        let (position, log_time, hash, membership, duplicates) = self.applied;
+        AppliedState { position, log_time, hash, membership, duplicates, ..AppliedState::default() }
     }
 }
 
-/// Reads the applied state from the tables of an [`InMemoryStateMachine`](super::InMemoryStateMachine). A store needs
-/// this function to describe its snapshots.
+/// Reads the applied state from the tables of a [`Machine`](super::Machine). A store needs this function to describe
+/// its snapshots.
 ///
 /// # Errors
 /// Fails with a [`MachineError`] if the tables cannot be read, or if another kind of state machine has written them.
 pub fn read_applied(tables: &dyn TableRead) -> Result<AppliedState, BoxError> {
-    Ok(Header::read(tables)?.map(|header| header.applied).unwrap_or_default())
+    Ok(Header::read(tables)?.map(Header::into_applied).unwrap_or_default())
 }
 
-/// Returns the saved applied state and snapshot, or `None` if the tables are blank.
-pub(super) fn load(tables: &impl Tables) -> Result<Option<(AppliedState, Vec<u8>)>, MachineError> {
-    let Some(header) = Header::read(tables)? else { return Ok(None) };
-    let mut snapshot = Vec::new();
-    for chunk in 0..header.chunks {
-        let bytes = tables.get(STATE, &chunk_key(chunk)).map_err(failed)?;
-        snapshot.extend_from_slice(&bytes.ok_or(MachineError::MissingChunk { chunk })?);
+/// Writes a stream beside the stream `current`, and returns where it is. Adds to `batch` the removal of any chunks that an
+/// interrupted write has left behind it.
+pub(super) fn write_stream(
+    tables: &dyn Tables,
+    current: Stream,
+    batch: &mut TableBatch,
+    save: impl FnOnce(&mut dyn Write) -> Result<(), BoxError>,
+) -> Result<Stream, MachineError> {
+    let stream = Stream { side: !current.side, chunks: 0 };
+    let mut writer = ChunkWriter { tables, stream, chunk: Vec::new(), failure: None };
+    let saved = save(&mut writer).and_then(|()| Ok(writer.write_chunk()?));
+    writer.failure.map_or(saved.map_err(MachineError::Save), |failure| Err(failure.into()))?;
+    let mut leftover = writer.stream.chunks;
+    while tables.get(STATE, &stream.key(leftover))?.is_some() {
+        batch.delete(STATE, stream.key(leftover));
+        leftover += 1;
     }
-    Ok(Some((header.applied, snapshot)))
+    Ok(writer.stream)
 }
 
-/// Replaces the saved state, atomically and durably.
-pub(super) fn save(tables: &impl Tables, applied: AppliedState, snapshot: Bytes) -> Result<(), MachineError> {
-    let mut batch = TableBatch::default();
-    let mut chunks = 0;
-    for chunk in snapshot.chunks(CHUNK_BYTES) {
-        batch.put(STATE, chunk_key(chunks), snapshot.slice_ref(chunk));
-        chunks += 1;
+struct ChunkWriter<'a> {
+    tables: &'a dyn Tables,
+    stream: Stream,
+    chunk: Vec<u8>,
+    /// Kept here, because the state's encoder may replace or ignore the error.
+    failure: Option<StoreError>,
+}
+
+impl ChunkWriter<'_> {
+    fn write_chunk(&mut self) -> io::Result<()> {
+        let mut batch = TableBatch::default();
+        batch.put(STATE, self.stream.key(self.stream.chunks), std::mem::take(&mut self.chunk));
+        self.stream.chunks += 1;
+        let flush = |()| if self.stream.chunks.is_multiple_of(CHUNKS_PER_FLUSH) { self.tables.flush() } else { Ok(()) };
+        self.tables
+            .write(batch)
+            .and_then(flush)
+            .map_err(|error| io::Error::other(self.failure.insert(error).to_string()))
     }
-    let earlier_chunks = Header::read(tables)?.map_or(0, |header| header.chunks);
-    (chunks..earlier_chunks).for_each(|chunk| batch.delete(STATE, chunk_key(chunk)));
-    batch.put(STATE, HEADER_KEY, Header { chunks, applied }.encode()?);
-    tables.write(batch).and_then(|()| tables.flush()).map_err(failed)
 }
 
-fn chunk_key(chunk: u64) -> Vec<u8> {
-    [b"chunk".as_slice(), &chunk.to_be_bytes()].concat()
+impl Write for ChunkWriter<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.chunk.len() == CHUNK_BYTES {
+            self.write_chunk()?;
+        }
+        let count = bytes.len().min(CHUNK_BYTES - self.chunk.len());
+        self.chunk.extend_from_slice(&bytes[..count]);
+        Ok(count)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
-fn failed(error: impl Error + Send + Sync + 'static) -> MachineError {
-    MachineError::Tables(error.into())
+/// Calls `restore` with a stream.
+pub(super) fn read_stream(
+    tables: &dyn Tables,
+    stream: Stream,
+    restore: impl FnOnce(&mut dyn Read) -> Result<(), BoxError>,
+) -> Result<(), MachineError> {
+    let mut reader = ChunkReader { tables, stream, next: 0, chunk: Bytes::new(), failure: None };
+    let restored = restore(&mut reader);
+    reader.failure.map_or(restored.map_err(MachineError::Restore), Err)
+}
+
+struct ChunkReader<'a> {
+    tables: &'a dyn Tables,
+    stream: Stream,
+    next: u64,
+    chunk: Bytes,
+    failure: Option<MachineError>,
+}
+
+impl Read for ChunkReader<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.chunk.is_empty() && self.next < self.stream.chunks {
+            let found = self.tables.get(STATE, &self.stream.key(self.next)).map_err(MachineError::from);
+            let found = found.and_then(|chunk| chunk.ok_or(MachineError::MissingChunk { chunk: self.next }));
+            self.chunk = found.map_err(|error| io::Error::other(self.failure.insert(error).to_string()))?;
+            self.next += 1;
+        }
+        let count = buffer.len().min(self.chunk.len());
+        self.chunk.copy_to_slice(&mut buffer[..count]);
+        Ok(count)
+    }
 }

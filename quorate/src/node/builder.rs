@@ -1,18 +1,20 @@
 //! Collects the settings of a node.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::{Limits, NodeId, StoreIdent, Timing, WriteQuorum};
 use replica::SnapshotSettings;
-use transport_quic::{TransportLimits, with_numeric_zone};
+#[cfg(feature = "quic")]
+use transport_quic::TransportLimits;
 
 use super::error::StartError;
-use super::security::Security;
+use super::link::Network;
 use super::settings::Settings;
 use super::startup::Listening;
-use super::store::StartHistory;
+use super::store::SupervisedStore;
 use crate::engine::EngineFactory;
 
 /// Configures and starts a [`Node`](crate::Node).
@@ -28,28 +30,35 @@ pub struct Builder {
 
 impl Builder {
     /// Creates the builder of node `node`. Ids start at 1, and an id belongs to one data directory forever.
-    pub fn new(node: NodeId, engine: EngineFactory, security: Security) -> Builder {
+    ///
+    /// `engine` is the engine with which the cluster was bootstrapped. After a [switch](crate::Node::switch_engine), a
+    /// member may name any engine at its restart. `network` is a `Security` for QUIC, or an `Arc` of another transport.
+    pub fn new(node: NodeId, engine: EngineFactory, network: impl Into<Network>) -> Builder {
         let settings = Settings {
             node,
             engine,
-            security,
+            network: network.into(),
             listen: None,
             advertise: None,
             peers: BTreeMap::new(),
             timing: Timing::default(),
             request_timeout: Duration::from_secs(5),
+            key_ttl: Duration::from_secs(600),
+            scrub_bytes_per_second: NonZeroU64::new(replica::scrub::BYTES_PER_SECOND_DEFAULT),
             snapshots: SnapshotSettings::default(),
             write_quorum: WriteQuorum::Majority,
             engine_options: Vec::new(),
             limits: Limits::default(),
+            #[cfg(feature = "quic")]
             transport_limits: TransportLimits::default(),
             seed: None,
+            #[cfg(feature = "quic")]
             service_address: None,
         };
         Builder { settings }
     }
 
-    /// Adds founders of the cluster, each with its UDP address as `host:port`. Give every founder the same list. This
+    /// Adds founders of the cluster, each with its address as `host:port`. Give every founder the same list. This
     /// node's own entry is the address that it [advertises](Builder::advertise).
     ///
     /// At a restart the list only helps to find the peers; the log decides who the members are.
@@ -61,7 +70,7 @@ impl Builder {
         self
     }
 
-    /// Sets the UDP address to listen on, as `host:port`. The default is the advertised address. Port 0 picks a free
+    /// Sets the address to listen on, as `host:port`. The default is the advertised address. Port 0 picks a free
     /// port.
     pub fn listen(mut self, address: impl Into<String>) -> Builder {
         self.settings.listen = Some(parse_address(address));
@@ -86,6 +95,19 @@ impl Builder {
     /// Sets how long [`propose`](crate::Node::propose) and [`read`](crate::Node::read) wait. The default is 5 s.
     pub fn request_timeout(mut self, timeout: Duration) -> Builder {
         self.settings.request_timeout = timeout;
+        self
+    }
+
+    /// Sets how long the cluster remembers an [idempotency key](crate::Node::propose_with_key) that this node proposes. The
+    /// default is ten minutes. The cluster remembers at most 1,048,576 keys, and rejects further keys until some expire.
+    pub fn key_ttl(mut self, ttl: Duration) -> Builder {
+        self.settings.key_ttl = ttl;
+        self
+    }
+
+    /// Sets how fast the node reads its store, once an hour, to find damage. `None` turns that off. The default is 4 MiB.
+    pub fn scrub_bytes_per_second(mut self, rate: Option<NonZeroU64>) -> Builder {
+        self.settings.scrub_bytes_per_second = rate;
         self
     }
 
@@ -116,7 +138,8 @@ impl Builder {
         self
     }
 
-    /// Sets the transport's bounds on queues and connections.
+    /// Sets QUIC's bounds on queues and connections.
+    #[cfg(feature = "quic")]
     pub fn transport_limits(mut self, limits: TransportLimits) -> Builder {
         self.settings.transport_limits = limits;
         self
@@ -129,7 +152,8 @@ impl Builder {
     }
 
     /// Tells the peers the address at which this node serves the program's clients. A peer reads it from
-    /// [`Listening::transport`].
+    /// [`Listening::quic`].
+    #[cfg(feature = "quic")]
     pub fn service_address(mut self, service_address: impl Into<String>) -> Builder {
         self.settings.service_address = Some(service_address.into());
         self
@@ -141,10 +165,7 @@ impl Builder {
     /// # Errors
     /// Fails if the write quorum or an engine option contradicts the cluster.
     pub fn check(&self, ident: &StoreIdent) -> Result<(), StartError> {
-        if ident.cluster.is_some() {
-            self.settings.options_in(&ident.initial)?;
-        }
-        Ok(())
+        self.settings.check(ident)
     }
 
     /// Starts to listen for peers, on a store that the program has opened. This is the first of the steps that
@@ -152,14 +173,16 @@ impl Builder {
     ///
     /// # Errors
     /// Fails if a setting is invalid or contradicts the store, or if the certificates or the address are unusable.
-    pub async fn bind<S: StartHistory>(self, store: Arc<S>) -> Result<Listening<S>, StartError> {
-        let endpoint = self.settings.prepare()?;
-        self.check(&store.ident())?;
-        Listening::bind(self.settings, endpoint, store).await
+    pub async fn bind<S: SupervisedStore>(self, store: Arc<S>) -> Result<Listening<S>, StartError> {
+        let settings = self.settings.prepare()?;
+        settings.check(&store.ident())?;
+        Listening::bind(settings, store).await
     }
 }
 
 fn parse_address(address: impl Into<String>) -> String {
     let address: String = address.into();
-    with_numeric_zone(&address)
+    #[cfg(feature = "quic")]
+    let address = transport_quic::with_numeric_zone(&address);
+    address
 }

@@ -5,6 +5,7 @@ use consensus_api::{
     StoreId, StoreOwner, WriteQuorum,
 };
 use replica::{FatalError, ReplicaError};
+#[cfg(feature = "quic")]
 use transport_quic::{HandshakeRejection, TransportError};
 
 use crate::machine::{BoxError, MachineError};
@@ -82,6 +83,7 @@ pub enum StartError {
     #[error("{0}")]
     Store(#[source] BoxError),
     /// The certificates are unusable, or the address is not available.
+    #[cfg(feature = "quic")]
     #[error(transparent)]
     Transport(#[from] TransportError),
     /// The peers know this node with another store: its data directory was lost or replaced.
@@ -98,6 +100,7 @@ pub enum StartError {
         found: StoreId,
     },
     /// A peer has seen a later start of this store, so the data directory is an old copy.
+    #[cfg(feature = "quic")]
     #[error(transparent)]
     Outdated(HandshakeRejection),
     /// A peer has bootstrapped a cluster with other founders or settings.
@@ -110,6 +113,27 @@ pub enum StartError {
         ours: ClusterId,
         /// The peer's cluster.
         theirs: ClusterId,
+    },
+    /// On a transport of the program, a peer plans to bootstrap another cluster.
+    #[error(
+        "node {peer} has other settings for the new cluster; give every founder the same engine, peers, write quorum and \
+         engine options"
+    )]
+    OtherPlan {
+        /// The peer with other settings.
+        peer: NodeId,
+    },
+    /// The transport of the program was closed, for example by an earlier node.
+    #[error("the transport is closed; pass a new transport to each start")]
+    TransportClosed,
+    /// The tables are damaged, and nothing can replace them.
+    #[error(
+        "the tables are damaged: {damage}; this node has no intact snapshot and knows no peer, so restore a backup into a \
+         new data directory"
+    )]
+    NoIntactCopy {
+        /// A description of the damage.
+        damage: String,
     },
     /// The store was restored from a backup, but the old cluster still runs.
     #[error(transparent)]
@@ -145,7 +169,7 @@ pub enum StartError {
         /// The store in the ticket.
         found: StoreId,
     },
-    /// The saved state of an in-memory state machine cannot be loaded.
+    /// The stored state cannot be loaded, for example because it needs a later version.
     #[error(transparent)]
     Machine(#[from] MachineError),
     /// The state machine's applied state has no members, so its snapshots would fail.
@@ -160,6 +184,17 @@ impl StartError {
     pub(super) fn store(error: impl Into<BoxError>) -> StartError {
         StartError::Store(error.into())
     }
+
+    /// Returns whether another node holds the directory or the port.
+    pub(super) fn is_in_use(&self) -> bool {
+        match self {
+            #[cfg(feature = "rocksdb")]
+            StartError::Directory(storage_rocks::StorageError::InUse { .. }) => true,
+            #[cfg(feature = "quic")]
+            StartError::Transport(TransportError::AddressInUse { .. }) => true,
+            _ => false,
+        }
+    }
 }
 
 /// The reason why a running node had to stop.
@@ -170,7 +205,20 @@ pub enum StopError {
     /// [`FatalError::Diverged`] the data directory is marked, and will not open again.
     #[error(transparent)]
     Replica(#[from] FatalError),
+    /// The tables are damaged. The next start repairs them.
+    #[error("{reason}")]
+    DamagedTables {
+        /// A description of the damage.
+        reason: String,
+    },
+    /// The log is damaged, so the node must be replaced.
+    #[error("{reason}")]
+    DamagedLog {
+        /// A description of the damage, and the remedy.
+        reason: String,
+    },
     /// A peer has seen a later start of this store, so the data directory is an old copy. It will not open again.
+    #[cfg(feature = "quic")]
     #[error("the peer rejected this node: {0}")]
     Outdated(HandshakeRejection),
     /// A member has become the founder of a new cluster, which replaces this cluster. The data directory will not open
@@ -183,6 +231,14 @@ pub enum StopError {
     /// This node has bootstrapped a cluster by itself, but its old cluster still runs. The data directory stays usable.
     #[error(transparent)]
     OldCluster(OldClusterError),
+}
+
+impl StopError {
+    /// Returns the cause if a [`Machine`](crate::Machine) has stopped the node, for example [`MachineError::TooNew`].
+    pub fn machine_error(&self) -> Option<&MachineError> {
+        let StopError::Replica(FatalError::Machine(error)) = self else { return None };
+        error.downcast_ref()
+    }
 }
 
 /// A running cluster lists this node as a member, while the node's data directory is for a new cluster.

@@ -1,25 +1,32 @@
-//! The handle of a running node: commands, reads and shutdown.
+//! The handle of a running node: reads, the status, and the shutdown.
 
 use std::net::{SocketAddr, UdpSocket};
-use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
-use consensus_api::{Applied, InitialCluster, ReadMode, Rejection, ReplicaStatus, ReplicatedLog, RequestError};
+use consensus_api::{
+    InitialCluster, ReadMode, Rejection, ReplicaStatus, ReplicatedLog, RequestError, StoreCounts, Tables,
+};
+use node_metrics::Format;
 use replica::Replica;
 use tokio::sync::OnceCell;
+use tokio::time::{Instant, timeout_at};
 
 use super::error::StopError;
+use super::link::LinkObserver;
+use super::proposer::Proposer;
 use super::settings::Settings;
 use super::supervisor::Outcome;
-use crate::engine::EngineFactory;
-use crate::machine::Reader;
+use crate::machine::{Machine, Reader};
 
 /// The minimum time that a leader allows for the transfer of its leadership before a shutdown.
 const TRANSFER_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// How long a shutdown waits for the socket to close, and how often it checks.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The pause before a request is repeated.
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// A running member of a cluster, with its state machine `M`.
 ///
@@ -27,91 +34,105 @@ const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Dropping the last clone stops the node in the background; [`shutdown`](Node::shutdown) also waits for that.
 pub struct Node<M = ()> {
     pub(super) shared: Arc<Shared>,
-    reader: Reader<M>,
+    pub(super) reader: Reader<M>,
 }
 
+/// It holds neither the store nor the link, so that both are free once the node has stopped.
 pub(super) struct Shared {
     pub(super) replica: Arc<Replica>,
-    pub(super) engine: EngineFactory,
+    pub(super) settings: Settings,
     pub(super) cluster: InitialCluster,
-    pub(super) request_timeout: Duration,
-    transfer_timeout: Duration,
-    address: SocketAddr,
-    outcome: Outcome,
+    pub(super) proposer: Proposer,
+    pub(super) link: LinkObserver,
+    pub(super) tables: Weak<dyn Tables>,
+    pub(super) store_counts: Box<dyn Fn() -> StoreCounts + Send + Sync>,
+    pub(super) outcome: Outcome,
+    /// Whether this run of the node was seen to be a member.
+    pub(super) was_member: AtomicBool,
     /// Set by the first shutdown. Later, the port may belong to another node.
-    socket_closed: OnceCell<()>,
+    pub(super) socket_closed: OnceCell<()>,
 }
 
-impl<M> Node<M> {
-    pub(super) fn new(
-        settings: &Settings,
-        cluster: InitialCluster,
-        address: SocketAddr,
-        replica: Arc<Replica>,
-        outcome: Outcome,
-        reader: Reader<M>,
-    ) -> Node<M> {
-        let Settings { engine, request_timeout, .. } = *settings;
-        // Allow time for two attempts.
-        let transfer_timeout = TRANSFER_TIMEOUT_MIN.max(2 * settings.timing.election_timeout);
-        let socket_closed = OnceCell::new();
-        let shared =
-            Shared { replica, engine, cluster, request_timeout, transfer_timeout, address, outcome, socket_closed };
-        Node { shared: Arc::new(shared), reader }
-    }
-
-    /// Replicates a command, and returns the state machine's reply once this node has applied it. The command must not
-    /// be empty, and has at most 7 MiB by default.
-    ///
-    /// # Errors
-    /// After [`RequestError::Rejected`] the command was not applied, and it is safe to propose it again. After
-    /// [`RequestError::Unknown`] or [`RequestError::Stopped`] it may have been applied, or may be applied later.
-    pub async fn propose(&self, command: impl Into<Bytes>) -> Result<Applied, RequestError> {
-        let command = command.into();
-        if command.is_empty() {
-            // In the log an empty command is a read, which no state machine receives.
-            return Err(Rejection::Unsupported { what: "an empty command".into() }.into());
-        }
-        self.shared.explain(self.shared.replica.propose(command, self.shared.request_timeout).await).await
-    }
-
+impl<M: Machine> Node<M> {
     /// Calls `read` with a state that includes every command that any node has acknowledged before this call, so the
-    /// read is linearizable. No command is applied while `read` runs, so keep it short.
+    /// read is linearizable. Keep `read` short: it runs on the caller's task, and a state in memory gets no command
+    /// meanwhile.
     ///
     /// # Errors
-    /// Fails if no leader with a quorum responds in time, or if this node has stopped. It is safe to retry.
-    pub async fn read<R>(&self, read: impl FnOnce(&M) -> R) -> Result<R, RequestError> {
-        let shared = &self.shared;
-        shared.explain(shared.replica.read_barrier(ReadMode::Index, shared.request_timeout).await).await?;
-        self.reader.read(read).await
+    /// Fails if no quorum responds within the [request timeout](crate::Builder::request_timeout), if this node's state
+    /// machine lags or hangs, or if this node has stopped or was removed. It is safe to retry.
+    pub async fn read<R>(&self, read: impl FnOnce(&M::State) -> R) -> Result<R, RequestError> {
+        let (shared, deadline) = (&self.shared, self.shared.deadline());
+        shared.as_member(shared.read_barrier(deadline)).await?;
+        self.read_until(deadline, read).await
     }
 
     /// Calls `read` with this node's current state, without asking another node. The state may lack recent commands,
     /// also commands that this node had applied before a crash.
     ///
     /// # Errors
-    /// Fails like [`Reader::read`], or with [`RequestError::Stopped`] if this node has diverged from the others.
-    pub async fn read_stale<R>(&self, read: impl FnOnce(&M) -> R) -> Result<R, RequestError> {
+    /// Fails if the state machine hangs or has panicked, or if this node has diverged from the others.
+    pub async fn read_stale<R>(&self, read: impl FnOnce(&M::State) -> R) -> Result<R, RequestError> {
         if let Some(divergence) = self.shared.outcome.divergence() {
             return Err(RequestError::Stopped { reason: divergence.to_string() });
         }
-        self.reader.read(read).await
+        self.read_until(self.shared.deadline(), read).await
     }
 
+    async fn read_until<R>(&self, deadline: Instant, read: impl FnOnce(&M::State) -> R) -> Result<R, RequestError> {
+        let lags = |_| {
+            let status = self.status();
+            Rejection::StateMachineLags { entries: status.engine.commit_index.0.saturating_sub(status.applied_index.0) }
+        };
+        let locked = timeout_at(deadline, self.reader.lock()).await.map_err(lags)?;
+        let machine = self.shared.explain(locked).await?;
+        let result = machine.with_state(|| self.shared.tables.upgrade(), read);
+        result.map_err(|error| RequestError::Stopped { reason: error.to_string() })
+    }
+}
+
+impl<M> Node<M> {
     /// Returns this node's role, its indexes, the leader and the members.
     pub fn status(&self) -> ReplicaStatus {
         self.shared.replica.status()
     }
 
-    /// Returns the address that the node listens on, with the actual port if port 0 was configured.
-    pub fn local_addr(&self) -> SocketAddr {
-        self.shared.address
+    /// Returns the metrics of the replica, the store and QUIC, in the text format 0.0.4 of Prometheus. They have the names
+    /// that `docs/metrics.md` explains.
+    pub fn metrics(&self) -> String {
+        let Shared { replica, link, store_counts, .. } = &*self.shared;
+        let (status, counts, store, link) = (replica.status(), replica.counts(), store_counts(), link.metrics());
+        let text = node_metrics::to_text(&status.clone(), Format::Classic, move |encoder| {
+            node_metrics::encode_replica(encoder, &status, &counts)?;
+            node_metrics::encode_store(encoder, &store)?;
+            link(encoder, &status)
+        });
+        text.unwrap_or_else(|_| unreachable!("writing to a string does not fail"))
     }
 
-    /// Returns the replica, for the other operations of [`ReplicatedLog`]: read modes, timeouts for single requests,
-    /// events, snapshots on demand, digests and leadership transfers.
+    /// Returns the address that QUIC listens on, with the actual port if port 0 was configured. Returns `None` if the
+    /// program has provided the transport.
+    pub fn local_addr(&self) -> Option<SocketAddr> {
+        self.shared.link.address
+    }
+
+    /// Returns the replica, for the other operations of [`ReplicatedLog`]: read modes, snapshots on demand, digests and
+    /// leadership transfers. Its `propose` takes bytes, which a [`Machine`] ignores.
     pub fn replica(&self) -> &Arc<Replica> {
         &self.shared.replica
+    }
+
+    /// Waits until the node has applied the entries that it knows to be committed. Call it after
+    /// [`repair_tables`](crate::Ready::repair_tables): the new tables may be much older than the damaged tables were, and a
+    /// stale read should not return to their state.
+    ///
+    /// # Errors
+    /// [`RequestError::Stopped`] if the node stops first.
+    pub async fn apply_stored_log(&self) -> Result<(), RequestError> {
+        let commit = self.status().engine.commit_index;
+        self.shared.replica.wait_until(&|status| status.applied_index >= commit).await?;
+        tracing::info!("tables repaired");
+        Ok(())
     }
 
     /// Waits until the node has stopped. A program should watch this, because a node stops by itself after a failure.
@@ -125,14 +146,17 @@ impl<M> Node<M> {
     /// Transfers leadership to another voter if this node leads, so that its shutdown causes no election timeout. Waits
     /// for two election timeouts at most, but allows at least a second. A failure is only logged.
     pub async fn transfer_before_shutdown(&self) {
-        self.shared.replica.transfer_before_shutdown(self.shared.transfer_timeout).await;
+        // Allow time for two attempts.
+        let timeout = TRANSFER_TIMEOUT_MIN.max(2 * self.shared.settings.timing.election_timeout);
+        self.shared.replica.transfer_before_shutdown(timeout).await;
     }
 
     /// Transfers leadership if this node leads, saves the state, and stops the node. It stays a member. Afterwards its
     /// directory and its port are free, unless the program still holds the store or the transport.
     ///
     /// # Errors
-    /// Fails if the state cannot be saved, or if the node had already stopped with an error.
+    /// Fails if the state cannot be saved, if `apply` does not return within five seconds, or if the node had already
+    /// stopped with an error.
     pub async fn shutdown(&self) -> Result<(), StopError> {
         let shared = &self.shared;
         if !shared.outcome.is_known() {
@@ -140,7 +164,9 @@ impl<M> Node<M> {
             shared.replica.shutdown().await;
         }
         let outcome = self.stopped().await;
-        shared.socket_closed.get_or_init(|| wait_until_free(shared.address)).await;
+        if let Some(address) = shared.link.address {
+            shared.socket_closed.get_or_init(|| wait_until_free(address)).await;
+        }
         outcome
     }
 }
@@ -158,15 +184,44 @@ async fn wait_until_free(address: SocketAddr) {
 }
 
 impl Shared {
+    /// Returns the deadline of a request that begins now.
+    pub(super) fn deadline(&self) -> Instant {
+        const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
+        Instant::now() + self.settings.request_timeout.min(YEAR)
+    }
+
+    /// Passes a read barrier, and waits for a leader until the deadline.
+    pub(super) async fn read_barrier(&self, deadline: Instant) -> Result<(), RequestError> {
+        loop {
+            match self.replica.read_barrier(ReadMode::Index, time_until(deadline)).await {
+                Err(RequestError::Rejected(Rejection::NoLeader | Rejection::NotLeader { .. }))
+                    if may_retry(deadline) =>
+                {
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
+                outcome => return outcome.map(drop),
+            }
+        }
+    }
+
     /// Adds the node's reason to the error of a stopped replica, which only knows that it was shut down.
     pub(super) async fn explain<R>(&self, result: Result<R, RequestError>) -> Result<R, RequestError> {
         if matches!(result, Err(RequestError::Stopped { .. }))
-            && let Ok(Err(error)) = tokio::time::timeout(self.request_timeout, self.outcome.wait()).await
+            && let Ok(Err(error)) = timeout_at(self.deadline(), self.outcome.wait()).await
         {
             return Err(RequestError::Stopped { reason: error.to_string() });
         }
         result
     }
+}
+
+pub(super) fn time_until(deadline: Instant) -> Duration {
+    deadline.saturating_duration_since(Instant::now())
+}
+
+/// Returns whether another attempt is worthwhile. An attempt that has no time to be rejected would have an unknown outcome.
+pub(super) fn may_retry(deadline: Instant) -> bool {
+    time_until(deadline) > 5 * RETRY_PAUSE
 }
 
 impl<M> Clone for Node<M> {

@@ -1,20 +1,19 @@
-//! Adds, promotes and removes members. Each call describes the wanted result, so it is safe to repeat.
+//! Adds, promotes and removes members, and switches their engine. Each call describes the wanted result, so it is safe to repeat.
 
 use std::time::Duration;
 
-use consensus_api::{MemberChange, NodeId, ReadMode, RequestError};
+use consensus_api::{MemberChange, NodeId, ReadMode, ReplicatedLog, RequestError};
 use replica::{ChangeError, StableMembers};
 use tokio::time::Instant;
 
 use super::error::MembershipError;
-use super::handle::{Node, Shared};
+use super::handle::{Node, RETRY_PAUSE, Shared};
 use super::join::{JoinRequest, JoinTicket};
 use super::settings::member_options;
+use crate::engine::EngineFactory;
 
 /// How long a change may take. A learner may need to receive a snapshot before it can vote.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The pause before a change asks again for a leader.
-const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 impl<M> Node<M> {
     /// Adds the node that has sent `request` as a learner, and returns the ticket that it waits for. A learner receives
@@ -24,11 +23,11 @@ impl<M> Node<M> {
     /// Fails if the id belongs to another store, if the node's settings contradict the cluster, or if the change is not
     /// committed within a minute.
     pub async fn add_learner(&self, request: &JoinRequest) -> Result<JoinTicket, MembershipError> {
-        let Shared { engine, cluster, .. } = &*self.shared;
+        let (engine, cluster) = (self.shared.settings.engine, &self.shared.cluster);
         if request.engine != engine.name() {
             return Err(MembershipError::OtherEngine { expected: engine.name(), found: request.engine });
         }
-        member_options(*engine, &request.options.assignments(), request.write_quorum, cluster)
+        member_options(engine, &request.options.assignments(), request.write_quorum, cluster)
             .map_err(|error| MembershipError::OtherSettings(Box::new(error)))?;
         let JoinRequest { node, store, .. } = *request;
         self.change_members(&[MemberChange::Add { node, address: request.address.clone(), store }]).await?;
@@ -60,12 +59,31 @@ impl<M> Node<M> {
     /// within a minute.
     pub async fn change_members(&self, changes: &[MemberChange]) -> Result<(), MembershipError> {
         let shared = &self.shared;
-        let members = shared.explain(shared.stable_members().await).await?;
-        match members.change(changes).await {
-            Ok(()) => Ok(()),
-            Err(ChangeError::Member(error)) => Err(error.into()),
-            Err(ChangeError::Request(error)) => Ok(shared.explain(Err(error)).await?),
-        }
+        let change = async {
+            let members = shared.stable_members().await?;
+            // The read has brought this node up to date, perhaps with its own removal.
+            shared.check_not_removed()?;
+            match members.change(changes).await {
+                Ok(()) => Ok(Ok(())),
+                Err(ChangeError::Member(error)) => Ok(Err(error)),
+                Err(ChangeError::Request(error)) => Err(error),
+            }
+        };
+        Ok(shared.as_member(change).await??)
+    }
+
+    /// Switches the running cluster to another engine, and returns once this node runs it. Does nothing if the cluster
+    /// already runs that engine. Commands and reads wait for about one election.
+    ///
+    /// # Errors
+    /// Fails if the cluster's settings do not fit the engine, or if the switch is not committed within a minute.
+    pub async fn switch_engine(&self, to: EngineFactory) -> Result<(), RequestError> {
+        let shared = &self.shared;
+        let switch = async {
+            shared.read_barrier(shared.deadline()).await?;
+            shared.replica.switch_engine(to.name(), CHANGE_TIMEOUT).await.map(drop)
+        };
+        shared.as_member(switch).await
     }
 }
 
@@ -74,7 +92,7 @@ impl Shared {
     async fn stable_members(&self) -> Result<StableMembers<'_>, RequestError> {
         let deadline = Instant::now() + CHANGE_TIMEOUT;
         loop {
-            match StableMembers::read(&*self.replica, ReadMode::Index, self.request_timeout, deadline).await {
+            match StableMembers::read(&*self.replica, ReadMode::Index, self.settings.request_timeout, deadline).await {
                 Err(RequestError::Rejected(_)) if Instant::now() + RETRY_PAUSE < deadline => {
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }

@@ -1,17 +1,17 @@
 //! The settings of a node, and the rules that relate them to each other and to the node's cluster.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 use consensus_api::{
-    AgreedOptions, EngineError, EngineOptions, InitialCluster, Limits, Member, Membership, NodeId, StoreId, Timing,
-    WriteQuorum, membership_change,
+    AgreedOptions, EngineError, EngineOptions, InitialCluster, Limits, Member, Membership, NodeId, StoreId, StoreIdent,
+    Timing, WriteQuorum, membership_change,
 };
 use replica::{ReplicaError, SnapshotSettings};
-use transport_quic::{NodeTls, TransportLimits};
 
 use super::error::StartError;
-use super::security::Security;
+use super::link::Network;
 use crate::engine::EngineFactory;
 
 /// The values of a [`Builder`](super::Builder), whose methods describe them.
@@ -19,33 +19,30 @@ use crate::engine::EngineFactory;
 pub(super) struct Settings {
     pub(super) node: NodeId,
     pub(super) engine: EngineFactory,
-    pub(super) security: Security,
+    pub(super) network: Network,
     pub(super) listen: Option<String>,
     pub(super) advertise: Option<String>,
     /// The other founders.
     pub(super) peers: BTreeMap<NodeId, String>,
     pub(super) timing: Timing,
     pub(super) request_timeout: Duration,
+    pub(super) key_ttl: Duration,
+    pub(super) scrub_bytes_per_second: Option<NonZeroU64>,
     pub(super) snapshots: SnapshotSettings,
     pub(super) write_quorum: WriteQuorum,
     pub(super) engine_options: Vec<String>,
     pub(super) limits: Limits,
-    pub(super) transport_limits: TransportLimits,
+    #[cfg(feature = "quic")]
+    pub(super) transport_limits: transport_quic::TransportLimits,
     pub(super) seed: Option<u64>,
+    #[cfg(feature = "quic")]
     pub(super) service_address: Option<String>,
-}
-
-/// What the transport needs to listen.
-pub(super) struct Endpoint {
-    pub(super) listen: String,
-    pub(super) tls: NodeTls,
 }
 
 impl Settings {
     /// Checks everything that does not depend on the store, and loads the certificates.
-    pub(super) fn prepare(&self) -> Result<Endpoint, StartError> {
-        let listen = self.listen.as_ref().or(self.advertise.as_ref());
-        let listen = listen.ok_or(StartError::NoAddress { node: self.node })?.clone();
+    pub(super) fn prepare(self) -> Result<Settings, StartError> {
+        let listen = self.listen_address()?;
         // Port zero is replaced by a real port when the transport binds it.
         let bound = || listen.strip_suffix(":0").map_or_else(|| listen.clone(), |host| format!("{host}:1"));
         check_peer(self.node, self.advertise.clone().unwrap_or_else(bound))?;
@@ -55,7 +52,38 @@ impl Settings {
             let error = EngineError::WriteQuorum { engine: self.engine.name(), found: self.write_quorum };
             return Err(ReplicaError::Engine(error).into());
         }
-        Ok(Endpoint { tls: self.security.load(self.node, &listen)?, listen })
+        #[cfg(feature = "quic")]
+        if let super::link::Kind::Quic(security) = &self.network.0 {
+            let network = super::Security::Loaded(Box::new(security.load(self.node, listen)?)).into();
+            return Ok(Settings { network, ..self });
+        }
+        Ok(self)
+    }
+
+    /// Checks the settings against the cluster of a store.
+    pub(super) fn check(&self, ident: &StoreIdent) -> Result<(), StartError> {
+        if ident.cluster.is_some() {
+            self.options_in(&ident.initial)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn listen_address(&self) -> Result<&String, StartError> {
+        self.listen.as_ref().or(self.advertise.as_ref()).ok_or(StartError::NoAddress { node: self.node })
+    }
+
+    /// Returns the cluster that these founders form, each with its address and its store.
+    pub(super) fn new_cluster(
+        &self,
+        founders: impl Iterator<Item = (NodeId, String, StoreId)>,
+        ident: &StoreIdent,
+    ) -> Result<InitialCluster, StartError> {
+        let founders = founders.map(|(node, address, store)| (node, Member { address, store, priority: 0 }));
+        Ok(InitialCluster {
+            write_quorum: self.write_quorum,
+            options: self.options_for_new_cluster()?,
+            ..InitialCluster::new(founders, ident.initial.restored_from)
+        })
     }
 
     /// Returns the engine options that were set explicitly.

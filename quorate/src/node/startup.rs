@@ -1,19 +1,22 @@
-//! The steps between an open store and a running node: listen, find the cluster, start the replica.
+//! The steps between an open store and a running node: listen, find the cluster, repair the tables, start the replica.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
-use consensus_api::{ClusterId, EngineConfig, InitialCluster, Membership, NodeId, StateMachine, StoreOwner};
-use replica::{Parts, ReplicaConfig};
-use transport_quic::{LinkTiming, QuicTransport, TransportConfig};
+use consensus_api::{
+    ClusterId, EngineConfig, InitialCluster, Membership, NodeId, ReplicatedLog, StateMachine, StoreOwner, Tables,
+};
+use replica::ReplicaConfig;
 
 use super::error::StartError;
-use super::handle::Node;
+use super::handle::{Node, Shared};
 use super::join::{JoinRequest, JoinTicket};
-use super::settings::{Endpoint, Settings};
-use super::store::StartHistory;
-use super::{bootstrap, old_cluster, supervisor};
-use crate::machine::{Adapter, BoxError, InMemoryStateMachine, Reader};
+use super::link::Link;
+use super::proposer::Proposer;
+use super::settings::Settings;
+use super::store::{SupervisedStore, on_disk};
+use super::supervisor;
+use crate::machine::{Adapter, BoxError, Machine, Progress, Reader};
 
 /// The maximum number of requests in flight at one node.
 const REQUESTS_MAX: usize = 65_536;
@@ -22,39 +25,23 @@ const REQUESTS_MAX: usize = 65_536;
 pub struct Listening<S> {
     settings: Settings,
     store: Arc<S>,
-    transport: Arc<QuicTransport>,
+    link: Link,
 }
 
-impl<S: StartHistory> Listening<S> {
-    pub(super) async fn bind(settings: Settings, endpoint: Endpoint, store: Arc<S>) -> Result<Self, StartError> {
+impl<S: SupervisedStore> Listening<S> {
+    pub(super) async fn bind(settings: Settings, store: Arc<S>) -> Result<Self, StartError> {
         let ident = store.ident();
         if ident.owner != StoreOwner::new(settings.node, settings.engine.name()) {
             return Err(StartError::OtherOwner { owner: ident.owner });
         }
-        let config = TransportConfig {
-            node: settings.node,
-            store: ident.store,
-            boots: ident.boots,
-            peer_starts: store.peer_starts().map_err(StartError::store)?,
-            restored_from: ident.initial.restored_from,
-            write_quorum: settings.write_quorum,
-            options: settings.options_for_new_cluster()?,
-            cluster: ident.cluster,
-            engine: ident.owner.engine,
-            bootstrap_addresses: settings.peers.clone(),
-            listen: endpoint.listen,
-            advertise: settings.advertise.clone(),
-            service_address: settings.service_address.clone(),
-            tls: endpoint.tls,
-            limits: settings.transport_limits.clone(),
-            timing: LinkTiming::for_election_timeout(settings.timing.election_timeout),
-        };
-        Ok(Listening { transport: Arc::new(QuicTransport::bind(config).await?), settings, store })
+        Ok(Listening { link: Link::bind(&settings, &*store).await?, settings, store })
     }
 
-    /// Returns the transport, for example to replace its certificates or read its counters.
-    pub fn transport(&self) -> &Arc<QuicTransport> {
-        &self.transport
+    /// Returns the QUIC transport, for example to replace its certificates. Returns `None` if the program has provided
+    /// the transport.
+    #[cfg(feature = "quic")]
+    pub fn quic(&self) -> Option<&Arc<transport_quic::QuicTransport>> {
+        if let Link::Quic(transport) = &self.link { Some(transport) } else { None }
     }
 
     /// Bootstraps a new cluster with the peers, and waits without a time limit until all of them have started. Returns
@@ -67,11 +54,13 @@ impl<S: StartHistory> Listening<S> {
         if let Some(cluster) = self.store.ident().cluster {
             return self.resume(cluster);
         }
-        let since = tokio::time::Instant::now();
-        let initial = bootstrap::wait_for_founders(&self.settings, &*self.store, &self.transport).await?;
-        old_cluster::check_before_bootstrap(&initial, &self.transport, since).await?;
+        let founders = self.settings.peers.len() + 1;
+        if let Some(size) = self.settings.write_quorum.fixed_size().filter(|size| usize::from(*size) > founders) {
+            return Err(StartError::WriteQuorumTooLarge { size, founders });
+        }
+        let initial = self.link.wait_for_founders(&self.settings, &*self.store).await?;
         let ready = self.enter(initial)?;
-        tracing::info!(cluster = %ready.cluster, founders = ready.founders.members.len(), "cluster bootstrapped");
+        tracing::info!(cluster = %ready.cluster, founders, "cluster bootstrapped");
         Ok(ready)
     }
 
@@ -88,7 +77,7 @@ impl<S: StartHistory> Listening<S> {
         if let Some(cluster) = ident.cluster {
             return self.resume(cluster);
         }
-        let request = JoinRequest::new(&self.settings, &ident, self.transport.address())?;
+        let request = JoinRequest::new(&self.settings, &ident, self.link.address())?;
         let ticket = ask(request).await.map_err(StartError::Join)?;
         self.enter(ticket.into_cluster(ident.store)?)
     }
@@ -103,7 +92,9 @@ impl<S: StartHistory> Listening<S> {
     fn resume(self, cluster: ClusterId) -> Result<Ready<S>, StartError> {
         let founders = Membership::of_voters(self.store.ident().initial.founders);
         let met = self.store.peer_starts().map_err(StartError::store)?;
-        let is_unknown = |peer: &NodeId| !founders.contains(*peer) && !met.contains_key(peer);
+        // Only handshakes record which nodes this node has met.
+        let has_record = !matches!(self.link, Link::Custom(_));
+        let is_unknown = |peer: &NodeId| has_record && !founders.contains(*peer) && !met.contains_key(peer);
         if let Some(peer) = self.settings.peers.keys().copied().find(is_unknown) {
             return Err(StartError::UnknownPeer { peer, founders: founders.all_voters().collect() });
         }
@@ -118,7 +109,7 @@ pub struct Ready<S> {
     founders: Membership,
 }
 
-impl<S: StartHistory> Ready<S> {
+impl<S: SupervisedStore> Ready<S> {
     /// Returns the id of the cluster.
     pub fn cluster(&self) -> ClusterId {
         self.cluster
@@ -129,35 +120,66 @@ impl<S: StartHistory> Ready<S> {
         &self.founders
     }
 
-    /// Replaces the store's damaged tables by a snapshot of a peer. Waits without a time limit until a member has
-    /// applied all entries that this node has trimmed. Call it only for damaged tables, before a state machine opens
-    /// them. The node does not vote meanwhile.
+    /// Replaces the store's tables if they are damaged, and returns whether they were. Call it before a state machine
+    /// opens the tables; [`start`](Ready::start) does that itself.
+    ///
+    /// The node first tries its own snapshots and log. Otherwise it calls `before_fetch`, and waits without a time limit
+    /// for the snapshot of a member. It does not vote meanwhile.
     ///
     /// # Errors
-    /// Fails if the store fails fatally, or if a peer has seen a later start of it.
-    pub async fn fetch_tables(&self) -> Result<(), StartError> {
-        let Listening { settings, store, transport, .. } = &self.node;
-        transport.set_cluster(self.cluster, &self.founders);
-        super::repair::fetch_tables(store, transport, &settings.snapshots.transfer).await
+    /// Fails if the store fails fatally, if a peer has seen a later start of it, or if no peer exists.
+    pub async fn repair_tables(&self, before_fetch: impl FnOnce()) -> Result<bool, StartError> {
+        let Listening { settings, store, link } = &self.node;
+        let Some(damage) = store.table_damage() else { return Ok(false) };
+        tracing::warn!(damage, "repairing the tables");
+        let own = store.clone();
+        if on_disk(move || own.repair_tables()).await.map_err(StartError::store)? {
+            return Ok(true);
+        }
+        let is_only_founder = self.founders.members.keys().eq([&settings.node]);
+        if is_only_founder && settings.peers.is_empty() && store.peer_starts().map_err(StartError::store)?.is_empty() {
+            return Err(StartError::NoIntactCopy { damage });
+        }
+        tracing::warn!(
+            "this node's tables are damaged, and it needs a snapshot from another member; keep them running"
+        );
+        before_fetch();
+        link.set_cluster(self.cluster, &self.founders);
+        link.fetch_tables(settings, store).await.map(|()| true)
     }
 
-    /// Starts the node with a state machine in memory. The store must have been opened with
-    /// [`TABLES`](crate::machine::TABLES) and [`read_applied`](crate::machine::read_applied). Blocks while it reads the
-    /// saved state and the log.
+    /// Starts the node with a state machine in its initial state, and repairs damaged tables first. The store must have
+    /// been opened with [`TABLES`](crate::store::TABLES) and [`read_applied`](crate::store::read_applied).
     ///
     /// # Errors
     /// Fails if the state or the log cannot be recovered.
-    ///
-    /// # Panics
-    /// Panics if called outside a tokio runtime.
-    pub fn start<M: InMemoryStateMachine>(self, machine: M) -> Result<Node<M>, StartError> {
-        let adapter = Adapter::open(machine, self.node.store.tables(), &self.founders)?;
-        let reader = adapter.reader();
-        self.start_replica(adapter, reader)
+    pub async fn start<M: Machine>(self, machine: M) -> Result<Node<M>, StartError> {
+        let mut is_repaired = self.repair_tables(|| ()).await?;
+        let (reader, adapter) = loop {
+            let (reader, tables, founders) = (Reader::new(machine.clone()), self.tables(), self.founders.clone());
+            let opening = move || Adapter::open(reader.clone(), tables, &founders).map(|adapter| (reader, adapter));
+            match on_disk(opening).await {
+                // Damage often shows only when the state is read.
+                Err(_) if !is_repaired && self.repair_tables(|| ()).await? => is_repaired = true,
+                opened => break opened?,
+            }
+        };
+        let progress = adapter.progress().clone();
+        let node = on_disk(move || self.start_replica(adapter, reader, progress)).await?;
+        if is_repaired {
+            // `Node::stopped` reports a failure.
+            let _ = node.apply_stored_log().await;
+        }
+        Ok(node)
     }
 
-    /// Starts the node with a state machine that manages the store's tables itself. If the tables are blank, the state
-    /// machine must first record the [`founders`](Ready::founders) as its members. Blocks while it reads the log.
+    fn tables(&self) -> Arc<dyn Tables> {
+        self.node.store.tables()
+    }
+
+    /// Starts the node with a state machine that takes commands as bytes, and manages the store's tables itself. If the
+    /// tables are blank, the state machine must first record the [`founders`](Ready::founders) as its members. Blocks
+    /// while it reads the log. Propose commands through [`Node::replica`].
     ///
     /// # Errors
     /// Fails if the state machine has no members, or if the log cannot be recovered.
@@ -168,11 +190,17 @@ impl<S: StartHistory> Ready<S> {
         if machine.applied().map_err(StartError::store)?.membership.is_none() {
             return Err(StartError::NoMembership);
         }
-        self.start_replica(machine, Reader::new(()))
+        self.start_replica(machine, Reader::new(()), Arc::default())
     }
 
-    fn start_replica<M>(self, machine: impl StateMachine, reader: Reader<M>) -> Result<Node<M>, StartError> {
-        let Ready { node: Listening { settings, store, transport }, cluster, founders } = self;
+    fn start_replica<M>(
+        self,
+        machine: impl StateMachine,
+        reader: Reader<M>,
+        progress: Arc<Progress>,
+    ) -> Result<Node<M>, StartError> {
+        let tables = Arc::downgrade(&self.tables());
+        let Ready { node: Listening { settings, store, link }, cluster, founders } = self;
         let ident = store.ident();
         let engine = EngineConfig {
             node: settings.node,
@@ -186,13 +214,24 @@ impl<S: StartHistory> Ready<S> {
             options: settings.options_in(&ident.initial)?,
             first_engine: None,
         };
-        transport.set_cluster(cluster, &founders);
+        let proposer = Proposer::new(engine.boot, progress);
+        link.set_cluster(cluster, &founders);
         let snapshots = settings.snapshots.clone();
         let config = ReplicaConfig { engine, founders, requests_max: REQUESTS_MAX, snapshots };
-        let parts = Parts::new(store.log(), transport.clone(), machine, store.snapshots());
-        let replica = Arc::new(settings.engine.start(config, parts)?);
-        let address = transport.local_addr();
-        let outcome = supervisor::spawn(replica.clone(), store, transport, settings.advertise.is_some());
-        Ok(Node::new(&settings, ident.initial, address, replica, outcome, reader))
+        let replica = Arc::new(settings.engine.start(config, link.parts(&*store, machine))?);
+        let open_store = Arc::downgrade(&store);
+        let shared = Shared {
+            was_member: replica.status().engine.membership.contains(settings.node).into(),
+            cluster: ident.initial,
+            link: link.observer(),
+            store_counts: Box::new(move || open_store.upgrade().map(|store| store.counts()).unwrap_or_default()),
+            outcome: supervisor::spawn(&settings, replica.clone(), store, link),
+            socket_closed: Default::default(),
+            proposer,
+            replica,
+            settings,
+            tables,
+        };
+        Ok(Node { shared: Arc::new(shared), reader })
     }
 }

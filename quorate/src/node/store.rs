@@ -1,14 +1,17 @@
 //! What a node needs from its store beyond the log, the tables and the snapshots.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use consensus_api::{NodeId, Store, StoreError, StoreStart};
+use replica::scrub::Scrub;
 
-/// A store that remembers the starts of its peers' stores, so that old copies of a data directory are recognised.
+/// A store that a node can run on. It remembers the starts of its peers' stores, so that old copies of a data directory
+/// are recognised, and it may be able to find and repair damage.
 ///
-/// All methods may block on the disk, and fail only if the disk fails.
-pub trait StartHistory: Store {
-    /// Returns the starts that [`save_peer_starts`](StartHistory::save_peer_starts) has saved.
+/// The methods that can fail may block on the disk, and fail only if the disk fails.
+pub trait SupervisedStore: Store {
+    /// Returns the starts that [`save_peer_starts`](SupervisedStore::save_peer_starts) has saved.
     fn peer_starts(&self) -> Result<BTreeMap<NodeId, StoreStart>, StoreError>;
 
     /// Saves the latest start of each peer's store durably.
@@ -20,30 +23,25 @@ pub trait StartHistory: Store {
     /// Makes sure that the store is not opened again, because its data differs from that of other nodes. An attempt to
     /// open it must fail with `reason`.
     fn mark_diverged(&self, reason: &str) -> Result<(), StoreError>;
-}
 
-#[cfg(feature = "rocksdb")]
-impl StartHistory for storage_rocks::RocksStore {
-    fn peer_starts(&self) -> Result<BTreeMap<NodeId, StoreStart>, StoreError> {
-        Ok(storage_rocks::RocksStore::peer_starts(self)?)
+    /// Describes the known damage to the tables, which must then be replaced before they are used.
+    fn table_damage(&self) -> Option<String> {
+        None
     }
 
-    fn save_peer_starts(&self, starts: &BTreeMap<NodeId, StoreStart>) -> Result<(), StoreError> {
-        Ok(storage_rocks::RocksStore::save_peer_starts(self, starts)?)
+    /// Replaces damaged tables from the store's own snapshots or log. Returns false if a peer's snapshot is needed.
+    fn repair_tables(&self) -> Result<bool, StoreError> {
+        Ok(false)
     }
 
-    fn mark_outdated(&self) -> Result<(), StoreError> {
-        Ok(storage_rocks::RocksStore::mark_outdated(self)?)
-    }
-
-    fn mark_diverged(&self, reason: &str) -> Result<(), StoreError> {
-        Ok(storage_rocks::RocksStore::mark_diverged(self, reason)?)
+    /// Returns the search for damage, if the store has one.
+    fn scrub(self: Arc<Self>) -> Option<Arc<dyn Scrub>> {
+        None
     }
 }
 
 /// A store in memory cannot be copied and ends with its process, so it records nothing.
-#[cfg(feature = "memory")]
-impl StartHistory for memory::MemoryStore {
+impl SupervisedStore for memory::MemoryStore {
     fn peer_starts(&self) -> Result<BTreeMap<NodeId, StoreStart>, StoreError> {
         Ok(BTreeMap::new())
     }

@@ -1,19 +1,20 @@
-//! The task that accompanies a running replica, and owns its store and transport.
+//! The task that accompanies a running replica, and owns its store and its link.
 //!
-//! It updates the node's address and records the peers' starts. It stops the replica if the store is outdated, if
-//! the node's old cluster still runs, or if the program has dropped the node. It marks the store of a replica that has
-//! diverged. It publishes the outcome last, when the data directory is free again.
+//! It stops the replica if the store is damaged, if the peers show that the node must not run, or if the program has
+//! dropped the node. It marks the store of a replica that has diverged. It publishes the outcome last, when the data
+//! directory is free again.
 
 use std::sync::Arc;
 
 use consensus_api::ReplicatedLog;
+use replica::scrub::ScrubSettings;
 use replica::{Divergence, FatalError, Replica};
 use tokio::sync::watch;
-use transport_quic::QuicTransport;
 
 use super::error::StopError;
-use super::store::{StartHistory, on_disk};
-use super::{address_update, old_cluster, outdated_store};
+use super::link::Link;
+use super::settings::Settings;
+use super::store::{SupervisedStore, on_disk};
 
 type OutcomeSender = watch::Sender<Option<Result<(), StopError>>>;
 
@@ -38,49 +39,40 @@ impl Outcome {
     }
 }
 
-/// Starts the task. `may_change_address` allows it to write this node's address into the membership.
-pub(super) fn spawn<S: StartHistory>(
+/// Starts the task.
+pub(super) fn spawn<S: SupervisedStore>(
+    settings: &Settings,
     replica: Arc<Replica>,
     store: Arc<S>,
-    transport: Arc<QuicTransport>,
-    may_change_address: bool,
+    link: Link,
 ) -> Outcome {
     let (sender, receiver) = watch::channel(None);
+    let (may_change_address, bytes_per_second) = (settings.advertise.is_some(), settings.scrub_bytes_per_second);
     tokio::spawn(async move {
-        let (outcome, ()) = tokio::join!(
-            run_until_stopped(&replica, &store, &transport, may_change_address, &sender),
-            outdated_store::save_peer_starts(&store, &transport, &replica),
+        let scrub = store.clone().scrub().map(|store| ScrubSettings { store, bytes_per_second });
+        let (of_link, outcome) = tokio::join!(
+            link.supervise(&replica, &store, may_change_address),
+            run_until_stopped(&replica, &store, scrub, &sender),
         );
-        drop(transport);
+        drop(link);
         // Closing a store waits for the disk.
         on_disk(move || drop(store)).await;
-        sender.send_replace(Some(outcome));
+        sender.send_replace(Some(of_link.map_or(outcome, Err)));
     });
     Outcome(receiver)
 }
 
-async fn run_until_stopped<S: StartHistory>(
+async fn run_until_stopped<S: SupervisedStore>(
     replica: &Replica,
     store: &Arc<S>,
-    transport: &QuicTransport,
-    may_change_address: bool,
+    scrub: Option<ScrubSettings>,
     sender: &OutcomeSender,
 ) -> Result<(), StopError> {
-    let ident = store.ident();
-    let update_address = async {
-        address_update::run(replica, transport, &ident, may_change_address).await;
-        std::future::pending().await
-    };
-    let failure = tokio::select! {
+    let damage = tokio::select! {
         _ = replica.stopped() => None,
         () = sender.closed() => None,
-        () = update_address => None,
-        error = outdated_store::detect(&ident, transport, replica) => Some(error),
-        error = old_cluster::detect(&ident, transport, replica) => Some(StopError::OldCluster(error)),
+        Some(damage) = async { Some(scrub?.until_damaged().await) } => Some(damage),
     };
-    if matches!(failure, Some(StopError::Outdated(_) | StopError::ClusterReplaced { .. })) {
-        outdated_store::mark(store.clone()).await;
-    }
     replica.shutdown().await;
     let stopped = replica.stopped().await;
     if let Err(FatalError::Diverged(divergence)) = stopped {
@@ -88,6 +80,14 @@ async fn run_until_stopped<S: StartHistory>(
         if let Err(error) = on_disk(move || store.mark_diverged(&divergence.to_string())).await {
             tracing::error!(%error, "the data directory is not marked as diverged; do not start it again");
         }
+        return Ok(stopped?);
     }
-    failure.map_or(stopped.map_err(StopError::from), Err)
+    match (damage, stopped) {
+        (Some(reason), _) if store.table_damage().is_none() => Err(StopError::DamagedLog { reason }),
+        (Some(reason), _) => Err(StopError::DamagedTables { reason }),
+        (None, Err(error)) if store.table_damage().is_some() => {
+            Err(StopError::DamagedTables { reason: error.to_string() })
+        }
+        (None, stopped) => Ok(stopped?),
+    }
 }

@@ -12,25 +12,22 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::{InitialCluster, Member, NodeId, StoreIdent};
+use consensus_api::{InitialCluster, NodeId, StoreIdent};
 use transport_quic::{Founder, HandshakeRejection, QuicTransport, Rejection, RejectionCause};
 
-use super::error::StartError;
-use super::outdated_store;
-use super::settings::Settings;
-use super::store::StartHistory;
+use super::{old_cluster, outdated_store};
+use crate::node::error::StartError;
+use crate::node::settings::Settings;
+use crate::node::store::SupervisedStore;
 
 /// Waits without a time limit until every peer has sent its store id, and returns the cluster that they form. Fails if
 /// waiting cannot help.
-pub(super) async fn wait_for_founders(
+pub(in crate::node) async fn wait_for_founders(
     settings: &Settings,
-    store: &impl StartHistory,
+    store: &impl SupervisedStore,
     transport: &QuicTransport,
 ) -> Result<InitialCluster, StartError> {
-    let founders = settings.peers.len() + 1;
-    if let Some(size) = settings.write_quorum.fixed_size().filter(|size| usize::from(*size) > founders) {
-        return Err(StartError::WriteQuorumTooLarge { size, founders });
-    }
+    let since = tokio::time::Instant::now();
     let (mut handshakes, mut rejections) = (transport.founders(), transport.rejections());
     let mut logged = Vec::new();
     loop {
@@ -40,7 +37,9 @@ pub(super) async fn wait_for_founders(
         let missing: Vec<u64> =
             settings.peers.keys().filter(|peer| !heard.contains_key(peer)).map(|peer| peer.0).collect();
         if missing.is_empty() {
-            return initial_cluster(settings, &store.ident(), transport.address(), &heard);
+            let initial = initial_cluster(settings, &store.ident(), transport.address(), &heard)?;
+            old_cluster::check_before_bootstrap(&initial, transport, since).await?;
+            return Ok(initial);
         }
         if missing != logged {
             tracing::info!(?missing, "bootstrapping, waiting for peers");
@@ -57,7 +56,7 @@ pub(super) async fn wait_for_founders(
 /// Fails if a peer knows this node by an earlier store, or by a later start of this store.
 fn check_rejections(
     settings: &Settings,
-    store: &impl StartHistory,
+    store: &impl SupervisedStore,
     rejections: &BTreeMap<NodeId, Rejection>,
 ) -> Result<(), StartError> {
     let ident = store.ident();
@@ -85,13 +84,7 @@ fn initial_cluster(
 ) -> Result<InitialCluster, StartError> {
     let peers = heard.iter().filter(|(node, _)| settings.peers.contains_key(node));
     let peers = peers.map(|(node, Founder { address, store, .. })| (*node, address.clone(), *store));
-    let all = peers.chain([(settings.node, address, ident.store)]);
-    let all = all.map(|(node, address, store)| (node, Member { address, store, priority: 0 }));
-    let initial = InitialCluster {
-        write_quorum: settings.write_quorum,
-        options: settings.options_for_new_cluster()?,
-        ..InitialCluster::new(all, ident.initial.restored_from)
-    };
+    let initial = settings.new_cluster(peers.chain([(settings.node, address, ident.store)]), ident)?;
     let ours = initial.cluster_id();
     match heard.values().filter_map(|founder| founder.cluster).find(|theirs| *theirs != ours) {
         Some(theirs) => Err(StartError::OtherFounders { ours, theirs }),

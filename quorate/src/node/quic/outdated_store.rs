@@ -22,14 +22,14 @@ use consensus_api::{
 use replica::Replica;
 use transport_quic::{HandshakeRejection, QuicTransport, Rejection, RejectionCause};
 
-use super::error::StopError;
-use super::store::{StartHistory, on_disk};
+use crate::node::error::StopError;
+use crate::node::store::{SupervisedStore, on_disk};
 
 /// How often the rejections are checked again, because a peer that has rejected this node may have become a member.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Saves the peers' starts whenever they change, until the replica has stopped.
-pub(super) async fn save_peer_starts<S: StartHistory>(store: &Arc<S>, transport: &QuicTransport, replica: &Replica) {
+pub(super) async fn save_peer_starts<S: SupervisedStore>(store: &Arc<S>, transport: &QuicTransport, replica: &Replica) {
     let (mut starts, reader) = (transport.peer_starts(), store.clone());
     let mut saved = on_disk(move || reader.peer_starts()).await.unwrap_or_default();
     loop {
@@ -79,7 +79,7 @@ fn reported_by_members(
 }
 
 /// Marks the store as outdated. A failure is only logged, because the node stops anyway.
-pub(super) async fn mark(store: Arc<impl StartHistory>) {
+pub(super) async fn mark(store: Arc<impl SupervisedStore>) {
     if let Err(error) = on_disk(move || store.mark_outdated()).await {
         tracing::warn!(%error, "the data directory is not marked as outdated; do not start it again");
     }

@@ -1,10 +1,12 @@
 //! The conformance suite accepts a correct state machine, and finds each kind of bug.
 
 use std::collections::{BTreeSet, HashSet};
+use std::io::{Read, Write};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use quorate::conformance::{Difference, Violation, check};
-use quorate::{BoxError, InMemoryStateMachine};
+use quorate::testing::{Difference, Violation, check};
+use quorate::{BoxError, Context, InMemoryStateMachine, Snapshot};
 
 #[derive(Clone, Copy, Default, PartialEq)]
 enum Bug {
@@ -17,45 +19,57 @@ enum Bug {
     RestoreRejectsAnEmptySet,
     RestoreMerges,
     RestoreKeepsTheCache,
+    ClonesShareTheCount,
 }
 
 /// A set of bytes. A command toggles a byte, and the reply has the number of commands and the largest byte.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Set {
     bug: Bug,
     bytes: BTreeSet<u8>,
     count: u8,
     /// Caches the largest byte.
     largest: Option<u8>,
+    shared_count: Arc<AtomicU64>,
 }
 
 impl InMemoryStateMachine for Set {
-    fn apply(&mut self, command: &[u8]) -> Vec<u8> {
+    type Command = u8;
+    type Reply = Vec<u8>;
+
+    fn apply(&mut self, command: u8, _: Context) -> Vec<u8> {
         static GLOBAL: AtomicU64 = AtomicU64::new(0);
         if self.bug == Bug::ReplyUsesGlobalState {
             return GLOBAL.fetch_add(1, Ordering::Relaxed).to_le_bytes().into();
         }
         self.count += 1;
-        if self.bytes.remove(&command[0]) {
+        self.shared_count.fetch_add(1, Ordering::Relaxed);
+        if self.bytes.remove(&command) {
             self.largest = None;
         } else {
-            self.bytes.insert(command[0]);
+            self.bytes.insert(command);
         }
-        self.largest = self.largest.map(|largest| largest.max(command[0])).or(self.bytes.last().copied());
+        self.largest = self.largest.map(|largest| largest.max(command)).or(self.bytes.last().copied());
         [self.count].into_iter().chain(self.largest).collect()
     }
+}
 
-    fn snapshot(&self) -> Vec<u8> {
+impl Snapshot for Set {
+    fn save(&self, to: &mut dyn Write) -> Result<(), BoxError> {
         let bytes = self.bytes.iter().copied();
-        match self.bug {
+        let snapshot: Vec<u8> = match self.bug {
+            Bug::ClonesShareTheCount => self.shared_count.load(Ordering::Relaxed).to_le_bytes().into(),
             Bug::EmptySnapshot => Vec::new(),
             Bug::SnapshotInHashOrder => [self.count].into_iter().chain(bytes.collect::<HashSet<_>>()).collect(),
             Bug::SnapshotLacksTheCount => [0].into_iter().chain(bytes).collect(),
             _ => [self.count].into_iter().chain(bytes).collect(),
-        }
+        };
+        Ok(to.write_all(&snapshot)?)
     }
 
-    fn restore(&mut self, snapshot: &[u8]) -> Result<(), BoxError> {
+    fn restore(&mut self, from: &mut dyn Read) -> Result<(), BoxError> {
+        let mut snapshot = Vec::new();
+        from.read_to_end(&mut snapshot)?;
         let (count, bytes) = snapshot.split_first().ok_or("no count")?;
         if self.bug == Bug::RestoreRejectsAnEmptySet && bytes.is_empty() {
             return Err("no bytes".into());
@@ -73,7 +87,7 @@ impl InMemoryStateMachine for Set {
 }
 
 fn check_with(bug: Bug) -> Result<(), Violation> {
-    check(|| Set { bug, ..Set::default() }, &["a", "c", "b", "c", "e", "d", "a", "f", "g", "h"])
+    check(|| Set { bug, ..Set::default() }, b"acbcedafgh")
 }
 
 #[track_caller]
@@ -90,17 +104,20 @@ fn a_correct_state_machine_passes() {
 #[test]
 fn replies_and_snapshots_that_are_not_deterministic_are_found() {
     assert_finds(Bug::ReplyUsesGlobalState, |found| matches!(found, Violation::NotDeterministic(Difference::Reply(0))));
-    assert_finds(Bug::SnapshotInHashOrder, |found| {
-        matches!(found, Violation::NotDeterministic(Difference::Snapshot(_)))
-    });
+    assert_finds(Bug::SnapshotInHashOrder, |found| matches!(found, Violation::NotDeterministic(Difference::State(_))));
 }
 
 #[test]
 fn a_snapshot_that_lacks_state_is_found() {
-    assert_finds(Bug::EmptySnapshot, |found| matches!(found, Violation::SnapshotNeverChanges));
+    assert_finds(Bug::EmptySnapshot, |found| matches!(found, Violation::StateNeverChanges));
     assert_finds(Bug::SnapshotLacksTheCount, |found| {
         matches!(found, Violation::RoundTrip { snapshot_at: 1, difference: Difference::Reply(1) })
     });
+}
+
+#[test]
+fn a_clone_that_changes_with_its_original_is_found() {
+    assert_finds(Bug::ClonesShareTheCount, |found| matches!(found, Violation::CloneSharesState(0)));
 }
 
 #[test]
@@ -113,7 +130,7 @@ fn a_restore_that_fails_is_found() {
 #[test]
 fn a_restore_that_keeps_earlier_state_is_found() {
     assert_finds(Bug::RestoreMerges, |found| {
-        matches!(found, Violation::RestoreKeepsState { difference: Difference::Snapshot(_), .. })
+        matches!(found, Violation::RestoreKeepsState { difference: Difference::State(_), .. })
     });
     assert_finds(Bug::RestoreKeepsTheCache, |found| {
         matches!(found, Violation::RestoreKeepsState { difference: Difference::Reply(_), .. })
@@ -122,5 +139,5 @@ fn a_restore_that_keeps_earlier_state_is_found() {
 
 #[test]
 fn a_check_without_commands_does_not_pass() {
-    assert!(matches!(check(Set::default, &[""; 0]), Err(Violation::SnapshotNeverChanges)));
+    assert!(matches!(check(Set::default, &[]), Err(Violation::StateNeverChanges)));
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use consensus_api::NodeId;
 use transport_quic::{NodeTls, dev_certs};
 
-use super::error::StartError;
+use crate::node::error::StartError;
 
 /// The source of a node's certificate. Nodes always connect with mutual TLS, and all must trust the same authority.
 #[derive(Clone, Debug)]
@@ -25,7 +25,7 @@ pub enum Security {
 
 impl Security {
     /// Returns the certificates of a node that listens on `listen`.
-    pub(super) fn load(&self, node: NodeId, listen: &str) -> Result<NodeTls, StartError> {
+    pub(in crate::node) fn load(&self, node: NodeId, listen: &str) -> Result<NodeTls, StartError> {
         Ok(match self {
             Security::Certificates(directory) => NodeTls::from_dir(directory)?,
             Security::Loaded(tls) => NodeTls::clone(tls),

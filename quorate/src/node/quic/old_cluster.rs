@@ -18,7 +18,7 @@ use consensus_api::{ClusterId, InitialCluster, ReplicatedLog, SnapshotId, StoreI
 use tokio::time::{Instant, timeout_at};
 use transport_quic::QuicTransport;
 
-use super::error::OldClusterError;
+use crate::node::error::OldClusterError;
 
 /// How long a restored node listens before it bootstraps. This is longer than the transport's idle timeout, after which
 /// a member dials a lost peer again, and longer than the pause between two of its attempts.

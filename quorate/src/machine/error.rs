@@ -1,0 +1,84 @@
+//! The reasons why a state machine with typed commands cannot start or continue.
+
+use consensus_api::codec::CodecError;
+use consensus_api::{LogIndex, REPLACE_NODE, StoreError};
+
+use super::BoxError;
+
+/// The reason why a state machine cannot start or continue. None of these errors marks or changes the stored data.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum MachineError {
+    /// The next command, or the stored state, needs a later version. The node has halted before it.
+    #[error(
+        "entry {index} needs version {required} of the state machine, but this build has version {supported}; upgrade \
+         this node, and start it again"
+    )]
+    TooNew {
+        /// The index of the command, or the last index that the stored state covers.
+        index: LogIndex,
+        /// The version that is needed.
+        required: u32,
+        /// The version of this build.
+        supported: u32,
+    },
+    /// The next command is not a value of this build's `Command`. The node has halted before it.
+    #[error(
+        "cannot decode the command in entry {index}: {source}; start this node with a build that knows the command"
+    )]
+    UnknownCommand {
+        /// The index of the command.
+        index: LogIndex,
+        /// The error of the decoder.
+        source: BoxError,
+    },
+    /// `apply` has panicked.
+    #[error("`apply` panicked at entry {index}: {message}; fix it so that it replies, and start the node again")]
+    Panicked {
+        /// The index of the command.
+        index: LogIndex,
+        /// The message of the panic.
+        message: String,
+    },
+    /// The state cannot be encoded.
+    #[error("cannot encode the state: {0}; fix its encoding, and start the node again")]
+    Save(#[source] BoxError),
+    /// [`Snapshot::restore`](super::Snapshot::restore) has failed.
+    #[error("cannot restore the state from a snapshot: {0}; run a build that reads the snapshots of all nodes")]
+    Restore(#[source] BoxError),
+    /// A value of [`Records`](super::Records) cannot be encoded, or is not of the requested type.
+    #[error("invalid value for the key \"{}\": {source}; use one type for each key", .key.escape_ascii())]
+    InvalidRecord {
+        /// The key of the record.
+        key: Vec<u8>,
+        /// The error of the encoder or the decoder.
+        source: BoxError,
+    },
+    /// A state machine on disk has written the store, and this one is in memory, or the other way round.
+    #[error("the store belongs to a state machine {}; start that kind of state machine, or use another store", if *.is_on_disk { "on disk" } else { "in memory" })]
+    OtherKind {
+        /// Whether the store belongs to a state machine on disk.
+        is_on_disk: bool,
+    },
+    /// The store has failed to read or write the tables, or `apply` has returned an error.
+    #[error(transparent)]
+    Tables(#[from] StoreError),
+    /// A record of the library cannot be encoded or decoded.
+    #[error("the applied state is invalid: {0}; check that this program has written the data directory")]
+    AppliedState(#[from] CodecError),
+    /// A part of the saved state is missing from the tables.
+    #[error("chunk {chunk} of the saved state is missing; {}", REPLACE_NODE)]
+    MissingChunk {
+        /// The number of the missing chunk, from zero.
+        chunk: u64,
+    },
+}
+
+impl From<MachineError> for StoreError {
+    fn from(error: MachineError) -> StoreError {
+        match error {
+            MachineError::Tables(error) => error,
+            error => StoreError::fatal(error),
+        }
+    }
+}

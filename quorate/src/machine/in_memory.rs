@@ -1,0 +1,129 @@
+//! State machines that keep their whole state in memory.
+
+use std::io::{Read, Write};
+use std::sync::Arc;
+
+use consensus_api::{StoreError, TableBatch, Tables};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::executor::{Executor, StateCopy};
+use super::{BoxError, Context, Machine, MachineError, Reader, Snapshot, encoding};
+
+/// A deterministic state machine whose whole state is in memory. Derive `Clone`, `Serialize` and `Deserialize` for it.
+///
+/// Every node must start with the same initial state. To take a snapshot, a node clones the state, and
+/// [saves](Snapshot) the clone on another thread while commands continue. So a clone must not change with its original.
+/// A large state should keep its values in `Arc`s, so that a clone takes little time and memory.
+///
+/// The methods run on a thread of their own, so a slow call delays requests but no heartbeats. The module
+/// [`testing`](crate::testing) checks these rules.
+pub trait InMemoryStateMachine: Snapshot + Clone + Send + Sync + 'static {
+    /// A request to change the state. The log stores the names of its variants and fields, so do not rename them.
+    type Command: Serialize + DeserializeOwned + Send + 'static;
+    /// The result of a command. Nodes do not compare replies, so a new build may word them differently.
+    type Reply: Serialize + DeserializeOwned + Send + 'static;
+
+    /// The version of this build, from 1. Raise it whenever the commands, their effects or the state's type change.
+    const VERSION: u32 = 1;
+
+    /// Returns the first [version](Self::VERSION) that executes this command correctly. A node proposes the command only
+    /// once all members have reached that version, and a node with an earlier version halts before it.
+    fn required_version(command: &Self::Command) -> u32 {
+        let _ = command;
+        1
+    }
+
+    /// Executes a committed command, exactly once, and returns the reply for its proposer.
+    ///
+    /// The new state must depend only on the current state and the arguments: use no clock, no random numbers and no
+    /// iteration order of a `HashMap`. Reply to an invalid command with an error of your own. A panic stops every node,
+    /// until a build without the panic is started.
+    fn apply(&mut self, command: Self::Command, context: Context) -> Self::Reply;
+
+    /// Returns the hash by which nodes with the same [version](Self::VERSION) compare their states. A node whose
+    /// fingerprint differs from that of the majority stops, and its directory does not open again.
+    ///
+    /// The default is [`Snapshot::hash_state`]. A large state can return a checksum that `apply` maintains. While commands
+    /// arrive, a node calls this method once a second, or less often so that it takes at most 2 % of the time.
+    ///
+    /// # Errors
+    /// Any error stops the node.
+    fn fingerprint(&self) -> Result<u64, BoxError> {
+        self.hash_state()
+    }
+}
+
+impl<M: InMemoryStateMachine> Machine for M {
+    type Input = M::Command;
+    type Output = M::Reply;
+    type State = M;
+
+    fn version_for(command: &M::Command) -> u32 {
+        M::required_version(command)
+    }
+
+    fn executor(machine: Reader<M>, _: Arc<dyn Tables>) -> Box<dyn Executor> {
+        Box::new(InMemory { machine, prepared: None })
+    }
+
+    fn with_state<R>(
+        &self,
+        _: impl FnOnce() -> Option<Arc<dyn Tables>>,
+        read: impl FnOnce(&M) -> R,
+    ) -> Result<R, StoreError> {
+        Ok(read(self))
+    }
+}
+
+struct InMemory<M: InMemoryStateMachine> {
+    machine: Reader<M>,
+    prepared: Option<M::Command>,
+}
+
+impl<M: InMemoryStateMachine> Executor for InMemory<M> {
+    fn version(&self) -> u32 {
+        M::VERSION
+    }
+
+    fn is_on_disk(&self) -> bool {
+        false
+    }
+
+    fn prepare(&mut self, command: &[u8]) -> Result<(), BoxError> {
+        self.prepared = Some(encoding::decode(command)?);
+        Ok(())
+    }
+
+    fn execute(&mut self, context: Context) -> Result<Result<Vec<u8>, BoxError>, MachineError> {
+        let Some(command) = self.prepared.take() else { unreachable!("no command was prepared") };
+        let reply = self.machine.blocking_change(|machine| Ok::<_, MachineError>(machine.apply(command, context)))?;
+        Ok(encoding::encode(&reply))
+    }
+
+    fn take_changes(&mut self, _: &mut TableBatch) {}
+
+    fn restore(&mut self, saved: &mut dyn Read) -> Result<(), BoxError> {
+        self.machine.blocking_change(|machine| machine.restore(saved))
+    }
+
+    fn fingerprint(&self) -> Result<u64, BoxError> {
+        self.machine.blocking_read(M::fingerprint)
+    }
+
+    fn copy(&self) -> Box<dyn StateCopy> {
+        Box::new(Cloned(self.machine.blocking_read(M::clone)))
+    }
+}
+
+struct Cloned<M>(M);
+
+impl<M: InMemoryStateMachine> StateCopy for Cloned<M> {
+    fn save(&self, to: &mut dyn Write) -> Result<(), BoxError> {
+        self.0.save(to)
+    }
+
+    fn fingerprint(&self) -> Result<u64, BoxError> {
+        self.0.fingerprint()
+    }
+}

@@ -1,0 +1,168 @@
+//! The ordered records of a state machine on disk.
+//!
+//! ```text
+//!   key ──▶ the record's hash (8 bytes), the encoded value          "hash" ──▶ the sum of all records' hashes
+//! ```
+//!
+//! Each record stores its hash, because another build may have written it, and may have used another type.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use consensus_api::{StoreError, TableBatch, TableRead, Tables};
+use self_cell::self_cell;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use twox_hash::XxHash3_64;
+
+use super::tables::{RECORDS, STATE};
+use super::{BoxError, MachineError, encoding, fingerprint};
+
+const HASH_KEY: &[u8] = b"hash";
+const HASH_BYTES: usize = size_of::<u64>();
+
+type BoxedView<'a> = Box<dyn TableRead + 'a>;
+
+self_cell!(
+    struct View {
+        owner: Arc<dyn Tables>,
+        #[covariant]
+        dependent: BoxedView,
+    }
+);
+
+/// The changes that the tables do not have yet, and the hash of all records including these changes.
+#[derive(Debug, Default)]
+pub(super) struct Changes {
+    /// `None` deletes a record.
+    records: BTreeMap<Vec<u8>, Option<Bytes>>,
+    hash: u64,
+}
+
+impl Changes {
+    pub(super) fn load(tables: &dyn Tables) -> Result<Changes, StoreError> {
+        Ok(Changes {
+            records: BTreeMap::new(),
+            hash: tables.get(STATE, HASH_KEY)?.map_or(0, |stored| hash_in(&stored)),
+        })
+    }
+
+    pub(super) fn hash(&self) -> u64 {
+        self.hash
+    }
+
+    pub(super) fn move_to(&mut self, batch: &mut TableBatch) {
+        batch
+            .changes
+            .extend(std::mem::take(&mut self.records).into_iter().map(|(key, value)| (RECORDS, key.into(), value)));
+        batch.put(STATE, HASH_KEY, self.hash.to_le_bytes().to_vec());
+    }
+}
+
+fn hash_in(stored: &[u8]) -> u64 {
+    stored.first_chunk().copied().map_or(0, u64::from_le_bytes)
+}
+
+/// The state of an [`OnDiskStateMachine`](super::OnDiskStateMachine): serde values, ordered by the bytes of their keys.
+///
+/// Every method may wait for the disk. Each fails if the disk fails, or if a value is not of the requested type.
+pub struct Records {
+    view: View,
+    changes: Changes,
+    /// The first failure of the disk. If `apply` ignored it, this node would continue with another state than the others.
+    failure: RefCell<Option<String>>,
+}
+
+impl Records {
+    pub(super) fn new(tables: Arc<dyn Tables>, changes: Changes) -> Records {
+        Records { view: View::new(tables, |tables| tables.view()), changes, failure: RefCell::default() }
+    }
+
+    pub(super) fn into_changes(self) -> Result<Changes, StoreError> {
+        self.failure.into_inner().map_or(Ok(self.changes), |failure| Err(StoreError::fatal(failure)))
+    }
+
+    /// Returns the value of a key, or `None` if the key does not exist.
+    pub fn get<V: DeserializeOwned>(&self, key: impl AsRef<[u8]>) -> Result<Option<V>, StoreError> {
+        let key = key.as_ref();
+        self.stored(key)?.map(|stored| decode(key, &stored)).transpose()
+    }
+
+    /// Returns the first `limit` records whose keys begin with `prefix` and are not below `start`, in the order of their
+    /// keys.
+    pub fn list<V: DeserializeOwned>(
+        &self,
+        prefix: impl AsRef<[u8]>,
+        start: impl AsRef<[u8]>,
+        limit: usize,
+    ) -> Result<Vec<(Vec<u8>, V)>, StoreError> {
+        let found = self.list_stored(prefix.as_ref(), start.as_ref().max(prefix.as_ref()), limit)?;
+        found.into_iter().take(limit).map(|(key, stored)| decode(&key, &stored).map(|value| (key, value))).collect()
+    }
+
+    /// Sets the value of a key.
+    pub fn put<V: Serialize + ?Sized>(&mut self, key: impl AsRef<[u8]>, value: &V) -> Result<(), StoreError> {
+        let key = key.as_ref();
+        let hash = XxHash3_64::oneshot_with_seed(fingerprint(value).map_err(invalid(key))?, key);
+        let stored = [&hash.to_le_bytes(), &encoding::encode(value).map_err(invalid(key))?[..]].concat();
+        self.replace(key, Some(stored.into())).map(drop)
+    }
+
+    /// Deletes a key, and returns whether it existed.
+    pub fn delete(&mut self, key: impl AsRef<[u8]>) -> Result<bool, StoreError> {
+        self.replace(key.as_ref(), None)
+    }
+
+    fn replace(&mut self, key: &[u8], stored: Option<Bytes>) -> Result<bool, StoreError> {
+        let before = self.stored(key)?;
+        let [removed, added] = [&before, &stored].map(|record| record.as_deref().map_or(0, hash_in));
+        self.changes.hash = self.changes.hash.wrapping_sub(removed).wrapping_add(added);
+        self.changes.records.insert(key.to_vec(), stored);
+        Ok(before.is_some())
+    }
+
+    fn stored(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        match self.changes.records.get(key) {
+            Some(changed) => Ok(changed.clone()),
+            None => self.note_failure(self.view.borrow_dependent().get(RECORDS, key)),
+        }
+    }
+
+    /// Returns up to `limit` changed records, and as many unchanged records.
+    fn list_stored(&self, prefix: &[u8], start: &[u8], limit: usize) -> Result<BTreeMap<Vec<u8>, Bytes>, StoreError> {
+        let (changes, mut found) = (&self.changes.records, BTreeMap::new());
+        self.note_failure(self.view.borrow_dependent().scan(RECORDS, start, None, &mut |key, stored| {
+            if found.len() == limit || !key.starts_with(prefix) {
+                return ControlFlow::Break(());
+            }
+            if !changes.contains_key(key) {
+                found.insert(key.to_vec(), Bytes::copy_from_slice(stored));
+            }
+            ControlFlow::Continue(())
+        }))?;
+        let changed = changes.range(start.to_vec()..).take_while(|(key, _)| key.starts_with(prefix));
+        found.extend(changed.filter_map(|(key, stored)| Some((key.clone(), stored.clone()?))).take(limit));
+        Ok(found)
+    }
+
+    fn note_failure<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
+        result.inspect_err(|error| _ = self.failure.borrow_mut().get_or_insert_with(|| error.to_string()))
+    }
+}
+
+impl std::fmt::Debug for Records {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Records").finish_non_exhaustive()
+    }
+}
+
+fn decode<V: DeserializeOwned>(key: &[u8], stored: &[u8]) -> Result<V, StoreError> {
+    encoding::decode(stored.get(HASH_BYTES..).unwrap_or_default()).map_err(invalid(key))
+}
+
+fn invalid(key: &[u8]) -> impl FnOnce(BoxError) -> StoreError {
+    |source| MachineError::InvalidRecord { key: key.to_vec(), source }.into()
+}

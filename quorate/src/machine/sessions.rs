@@ -1,0 +1,174 @@
+//! Executes each command once, and keeps its reply for a proposer that repeats it ([`consensus_api::session`]).
+//!
+//! ```text
+//!   session id + 0        ──▶ Head
+//!   session id + number   ──▶ the reply, if it is kept
+//! ```
+//!
+//! Sessions are replicated state. Whether a command is executed must never depend on a reply, not even on its size,
+//! because builds may word replies differently. So at the limit on bytes, a command is remembered without its reply.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::ops::ControlFlow;
+
+use consensus_api::session::{Deadlines, ReplyWindow, RequestState, deadline};
+use consensus_api::{Data, LogTime, TableBatch, Tables, codec};
+use serde::{Deserialize, Serialize};
+
+use super::tables::SESSIONS;
+use super::{AGE_MAX, Envelope, MachineError, Outcome, SessionId};
+
+/// The number of sessions at which no idempotency key is added. It is also the limit on the replies of one node's session.
+/// It affects the result of commands, so it is a constant.
+pub(crate) const KEYS_MAX: usize = 1 << 20;
+/// The maximum size of all kept replies.
+pub(super) const REPLY_BYTES_MAX: usize = 64 << 20;
+/// The maximum number of sessions that one command ends. A command opens at most one.
+const EXPIRED_PER_COMMAND_MAX: usize = 16;
+/// The number under which a session's head is stored.
+const HEAD: u64 = 0;
+const AGE_MAX_MS: u64 = AGE_MAX.as_secs() * 1000;
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+struct Head {
+    last_active: LogTime,
+    ttl_ms: u64,
+    acked_below: u64,
+}
+
+#[derive(Debug, Default)]
+struct Session {
+    head: Head,
+    replies: ReplyWindow<Option<Data>>,
+}
+
+/// The records that differ from the table, each with whether the table has a record under that key.
+#[derive(Debug, Default)]
+struct Modified(BTreeMap<(SessionId, u64), bool>);
+
+impl Modified {
+    fn on_put(&mut self, id: &SessionId, number: u64, is_new: bool) {
+        self.0.entry((id.clone(), number)).or_insert(!is_new);
+    }
+
+    /// A record that comes and goes between two writes leaves nothing to write.
+    fn on_remove(&mut self, id: &SessionId, number: u64) {
+        match self.0.entry((id.clone(), number)) {
+            Entry::Occupied(modified) if !*modified.get() => _ = modified.remove(),
+            modified => _ = modified.or_insert(true),
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Sessions {
+    open: BTreeMap<SessionId, Session>,
+    deadlines: Deadlines<SessionId>,
+    reply_bytes: usize,
+    modified: Modified,
+}
+
+fn size_of_reply(reply: &Option<Data>) -> usize {
+    reply.as_ref().map_or(0, |reply| reply.0.len())
+}
+
+impl Sessions {
+    /// Returns the outcome of a command that must not be executed.
+    pub(super) fn refuse(&mut self, envelope: &Envelope, now: LogTime) -> Option<Outcome> {
+        self.end_expired(now);
+        let session = self.open.get(&envelope.session);
+        match session.map(|session| session.replies.state_of(envelope.number, session.head.acked_below)) {
+            Some(RequestState::Executed(reply)) => return Some(Outcome::Repeated(reply.clone())),
+            Some(RequestState::Acknowledged) => return Some(Outcome::Expired),
+            Some(RequestState::New) | None => {}
+        }
+        if deadline(envelope.created, AGE_MAX_MS) < now {
+            return Some(Outcome::Expired);
+        }
+        let is_full = match (session, &envelope.session) {
+            (None, SessionId::Key(_)) => self.open.len() >= KEYS_MAX,
+            _ => envelope.number.saturating_sub(envelope.acked_below) >= KEYS_MAX as u64,
+        };
+        is_full.then_some(Outcome::Full)
+    }
+
+    /// Records that a command was executed, and drops the replies that it acknowledges.
+    pub(super) fn record(&mut self, envelope: &Envelope, reply: &Option<Data>, now: LogTime) {
+        let id = &envelope.session;
+        let before = self.open.get(id).map(|session| session.head);
+        if let Some(Head { last_active, ttl_ms, .. }) = before {
+            self.deadlines.remove(id.clone(), last_active, ttl_ms);
+        }
+        let acked_below = envelope.acked_below.max(before.map_or(0, |head| head.acked_below));
+        self.set_head(id, Head { last_active: now, ttl_ms: envelope.ttl_ms.saturating_add(AGE_MAX_MS), acked_below });
+        self.modified.on_put(id, HEAD, before.is_none());
+        self.remove_replies(id, acked_below);
+        let kept = reply.clone().filter(|reply| self.reply_bytes + reply.0.len() <= REPLY_BYTES_MAX);
+        self.insert_reply(id, envelope.number, kept);
+        self.modified.on_put(id, envelope.number, true);
+    }
+
+    fn set_head(&mut self, id: &SessionId, head: Head) {
+        self.deadlines.add(id.clone(), head.last_active, head.ttl_ms);
+        self.open.entry(id.clone()).or_default().head = head;
+    }
+
+    fn insert_reply(&mut self, id: &SessionId, number: u64, reply: Option<Data>) {
+        self.reply_bytes += size_of_reply(&reply);
+        let is_new = self.open.get_mut(id).is_some_and(|session| session.replies.insert(number, reply));
+        assert!(is_new, "command {number} of {id:?} was executed twice, or without a session");
+    }
+
+    fn remove_replies(&mut self, id: &SessionId, end: u64) {
+        let Some(session) = self.open.get_mut(id) else { return };
+        session.replies.remove_below(end, |number, reply| {
+            self.reply_bytes -= size_of_reply(reply);
+            self.modified.on_remove(id, number);
+        });
+    }
+
+    fn end_expired(&mut self, now: LogTime) {
+        for _ in 0..EXPIRED_PER_COMMAND_MAX {
+            let Some(id) = self.deadlines.first_before(now) else { return };
+            self.remove_replies(&id, u64::MAX);
+            let Some(Session { head, .. }) = self.open.remove(&id) else { unreachable!("{id:?} has a deadline") };
+            self.modified.on_remove(&id, HEAD);
+            self.deadlines.remove(id, head.last_active, head.ttl_ms);
+        }
+    }
+
+    /// Adds the changes since the last call to `batch`.
+    pub(super) fn take_changes(&mut self, batch: &mut TableBatch) -> Result<(), MachineError> {
+        for (id, number) in std::mem::take(&mut self.modified.0).into_keys() {
+            let session = self.open.get(&id);
+            let value = match number {
+                HEAD => session.map(|session| codec::encode(&session.head)),
+                _ => session.and_then(|session| session.replies.get(number)).map(codec::encode),
+            };
+            // The encoded id states its length, so a session's records are adjacent, and its head comes first.
+            let key = [&codec::encode(&id)?[..], &number.to_be_bytes()].concat();
+            batch.changes.push((SESSIONS, key.into(), value.transpose()?));
+        }
+        Ok(())
+    }
+
+    pub(super) fn load(tables: &dyn Tables) -> Result<Sessions, MachineError> {
+        let (mut sessions, mut outcome) = (Sessions::default(), Ok(()));
+        tables.scan(SESSIONS, &[], None, &mut |key, value| {
+            outcome = sessions.load_record(key, value);
+            if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        outcome.map(|()| sessions)
+    }
+
+    fn load_record(&mut self, key: &[u8], value: &[u8]) -> Result<(), MachineError> {
+        let (id, number) = key.split_last_chunk().unwrap_or((&[], &[0; 8]));
+        let id = codec::decode(id)?;
+        match u64::from_be_bytes(*number) {
+            HEAD => self.set_head(&id, codec::decode(value)?),
+            number => self.insert_reply(&id, number, codec::decode(value)?),
+        }
+        Ok(())
+    }
+}

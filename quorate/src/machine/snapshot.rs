@@ -1,0 +1,68 @@
+//! How the state of an in-memory state machine is saved and restored.
+
+use std::io::{self, Read, Write};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use twox_hash::XxHash3_64;
+
+use super::{BoxError, encoding, fingerprint};
+
+/// A state that can be written to a stream, and read from it.
+///
+/// **Every serde type implements this trait**, as MessagePack with the names of its fields. Implement it yourself only
+/// for a state with a format of its own.
+pub trait Snapshot {
+    /// Writes the whole state.
+    ///
+    /// # Errors
+    /// Any error stops the node.
+    fn save(&self, to: &mut dyn Write) -> Result<(), BoxError>;
+
+    /// Replaces the whole state, including caches, with a state that this node or another node has saved.
+    ///
+    /// # Errors
+    /// Any error stops the node.
+    fn restore(&mut self, from: &mut dyn Read) -> Result<(), BoxError>;
+
+    /// Hashes the state. The default hashes what [`save`](Self::save) writes, so equal states must give equal bytes.
+    ///
+    /// The hash of a serde type ignores the order of maps and of `HashSet`s, and fields that are zero, false, empty or
+    /// `None`.
+    ///
+    /// # Errors
+    /// Any error stops the node.
+    fn hash_state(&self) -> Result<u64, BoxError> {
+        let mut hasher = Hasher(XxHash3_64::new());
+        self.save(&mut hasher)?;
+        Ok(std::hash::Hasher::finish(&hasher.0))
+    }
+}
+
+impl<T: Serialize + DeserializeOwned> Snapshot for T {
+    fn save(&self, to: &mut dyn Write) -> Result<(), BoxError> {
+        encoding::write(self, to)
+    }
+
+    fn restore(&mut self, from: &mut dyn Read) -> Result<(), BoxError> {
+        *self = encoding::read(from)?;
+        Ok(())
+    }
+
+    fn hash_state(&self) -> Result<u64, BoxError> {
+        fingerprint(self)
+    }
+}
+
+struct Hasher(XxHash3_64);
+
+impl Write for Hasher {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        std::hash::Hasher::write(&mut self.0, bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,161 @@
+//! Proposes typed commands, and repeats them until their outcome is known.
+//!
+//! ```text
+//!   command ──▶ wait for its version ──▶ a number in this node's session, or an idempotency key ──▶ the log
+//!                                              ▲──── no leader, or the reply was lost with a snapshot ───┘
+//! ```
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use consensus_api::session::SessionNumbers;
+use consensus_api::{Data, Rejection, ReplicatedLog, RequestError, codec};
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout_at};
+
+use super::handle::{Node, RETRY_PAUSE, Shared, may_retry, time_until};
+use crate::machine::{AGE_MAX, Envelope, KEYS_MAX, Machine, Outcome, Progress, SessionId, encoding};
+
+/// The maximum length of an idempotency key, in bytes.
+const KEY_BYTES_MAX: usize = 256;
+
+/// This node's session.
+pub(super) struct Proposer {
+    session: u64,
+    numbers: Mutex<SessionNumbers>,
+    pub(super) progress: Arc<Progress>,
+}
+
+impl Proposer {
+    pub(super) fn new(boot: u64, progress: Arc<Progress>) -> Proposer {
+        Proposer { session: boot, numbers: Mutex::new(SessionNumbers::starting_at(1)), progress }
+    }
+}
+
+/// A number of the session, which is outstanding until it is dropped.
+struct Outstanding<'a> {
+    numbers: &'a Mutex<SessionNumbers>,
+    number: u64,
+}
+
+impl Drop for Outstanding<'_> {
+    fn drop(&mut self) {
+        self.numbers.lock().responded(self.number);
+    }
+}
+
+fn invalid(reason: String) -> RequestError {
+    Rejection::InvalidCommand { reason }.into()
+}
+
+impl<M: Machine> Node<M> {
+    /// Replicates a command, and returns the state machine's reply once this node has applied it. The node repeats the
+    /// command through changes of leader until the [request timeout](crate::Builder::request_timeout), and the state
+    /// machine executes it at most once. An encoded command has at most 7 MiB by default.
+    ///
+    /// # Errors
+    /// After [`RequestError::Rejected`] the command was not applied, and never will be. After
+    /// [`RequestError::ReplyLost`] it was applied. After any other error it may have been applied, or may be applied later;
+    /// use [`propose_with_key`](Node::propose_with_key) for a command that you want to repeat then.
+    pub async fn propose(&self, command: M::Input) -> Result<M::Output, RequestError> {
+        self.propose_typed(None, command).await
+    }
+
+    /// Works like [`propose`](Node::propose), but executes only the first command with this idempotency key. A later call
+    /// with the key, at any node and whatever its command, returns the first reply. So a client that gets no reply can
+    /// safely repeat its request at another node.
+    ///
+    /// The key has 1 to 256 bytes, and must be unique among all clients. The cluster remembers it for the
+    /// [time to live](crate::Builder::key_ttl).
+    ///
+    /// # Errors
+    /// Fails like [`propose`](Node::propose). A rejection only means that this call had no effect.
+    pub async fn propose_with_key(&self, key: &str, command: M::Input) -> Result<M::Output, RequestError> {
+        if !(1..=KEY_BYTES_MAX).contains(&key.len()) {
+            return Err(invalid(format!("its key has {} bytes; use 1 to {KEY_BYTES_MAX} bytes", key.len())));
+        }
+        self.propose_typed(Some(key), command).await
+    }
+
+    async fn propose_typed(&self, key: Option<&str>, command: M::Input) -> Result<M::Output, RequestError> {
+        let (version, encoded) = (M::version_for(&command), encoding::encode_command(&command));
+        drop(command);
+        let encoded = encoded.map_err(|error| invalid(format!("{error}; use a type that decodes what it encodes")))?;
+        let reply = self.shared.as_member(self.shared.propose(key, version, encoded.into())).await?;
+        encoding::decode(&reply)
+            .map_err(|error| RequestError::ReplyLost { reason: format!("cannot decode it: {error}") })
+    }
+}
+
+impl Shared {
+    async fn propose(&self, key: Option<&str>, version: u32, command: Bytes) -> Result<Bytes, RequestError> {
+        let deadline = self.deadline();
+        self.check_version(version, deadline).await?;
+        let Proposer { session, numbers, progress } = &self.proposer;
+        let (created, command) = (progress.log_time(), Data(command));
+        if let Some(key) = key {
+            let ttl_ms = u64::try_from(self.settings.key_ttl.as_millis()).unwrap_or(u64::MAX);
+            let session = SessionId::Key(key.into());
+            let envelope = Envelope { version, session, number: 1, acked_below: 1, ttl_ms, created, command };
+            return self.repeat(envelope, deadline).await;
+        }
+        let number = numbers.lock().allocate();
+        let _outstanding = Outstanding { numbers, number };
+        let (session, acked_below) = (SessionId::Process(*session), numbers.lock().acked_below());
+        self.repeat(Envelope { version, session, number, acked_below, ttl_ms: 0, created, command }, deadline).await
+    }
+
+    /// Waits for the members' reports, which a node lacks for a second after its start.
+    async fn check_version(&self, required: u32, deadline: Instant) -> Result<(), RequestError> {
+        if required <= self.proposer.progress.version() {
+            return Ok(());
+        }
+        let halfway = deadline - time_until(deadline) / 2;
+        let reached = timeout_at(halfway, self.wait_for_version(required)).await;
+        let current = || self.version_in(&self.replica.status());
+        reached.unwrap_or_else(|_| Err(Rejection::VersionNotReached { required, current: current() }.into()))
+    }
+
+    /// Proposes the envelope until it has an outcome.
+    async fn repeat(&self, mut envelope: Envelope, deadline: Instant) -> Result<Bytes, RequestError> {
+        // Once an attempt may have been applied, the rejection of a later attempt proves nothing.
+        let (since, mut is_in_doubt) = (Instant::now(), false);
+        let unknown =
+            || RequestError::Unknown { waited_ms: u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX) };
+        loop {
+            let rejection = match self.attempt(&envelope, deadline).await {
+                Ok(Outcome::Executed(reply) | Outcome::Repeated(reply)) => {
+                    let reason = "it cannot be encoded, or the kept replies have reached their limit";
+                    return reply.map(|reply| reply.0).ok_or_else(|| RequestError::ReplyLost { reason: reason.into() });
+                }
+                // The session may have forgotten an earlier attempt.
+                Ok(Outcome::Expired) if is_in_doubt && since.elapsed() > AGE_MAX / 2 => return Err(unknown()),
+                // This node had not seen a recent log time, as in a cluster that was idle.
+                Ok(Outcome::Expired) if Instant::now() < deadline => {
+                    envelope.created = self.proposer.progress.log_time();
+                    continue;
+                }
+                Ok(Outcome::Expired) => Rejection::NotReady,
+                Ok(Outcome::Full) => Rejection::TooManyKeys { limit: KEYS_MAX as u64 },
+                Ok(Outcome::Invalid) => unreachable!("the adapter decodes every envelope"),
+                Err(RequestError::Rejected(rejection)) => rejection,
+                Err(RequestError::Unknown { .. }) => {
+                    is_in_doubt = true;
+                    Rejection::NoLeader
+                }
+                Err(error) => return Err(error),
+            };
+            let is_transient = is_in_doubt || matches!(rejection, Rejection::NoLeader | Rejection::NotLeader { .. });
+            if !is_transient || !may_retry(deadline) {
+                return Err(if is_in_doubt { unknown() } else { rejection.into() });
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn attempt(&self, envelope: &Envelope, deadline: Instant) -> Result<Outcome, RequestError> {
+        let entry = codec::encode(envelope).map_err(|error| invalid(format!("{error}; split it")))?;
+        let applied = self.replica.propose(entry, time_until(deadline)).await?;
+        codec::decode_shared(&applied.reply).map_err(|error| RequestError::ReplyLost { reason: error.to_string() })
+    }
+}

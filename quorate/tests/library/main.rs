@@ -1,0 +1,30 @@
+//! Tests of the library within one process. The tests with directories, sockets and processes are in `examples/embedding`.
+
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+/// Runs each function as one test for each engine.
+macro_rules! with_each_engine {
+    ($($test:ident),* $(,)?) => {$(
+        mod $test {
+            with_each_engine!(@test $test raft RAFT);
+            with_each_engine!(@test $test paxos MULTI_PAXOS);
+            with_each_engine!(@test $test quepaxa QUEPAXA);
+        }
+    )*};
+    (@test $test:ident $name:ident $engine:ident) => {
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn $name() {
+            let test = tokio::time::timeout(crate::counter::TEST_TIMEOUT, super::$test(quorate::$engine));
+            test.await.expect("the test ends in time");
+        }
+    };
+}
+
+mod backpressure;
+mod conformance;
+mod counter;
+mod exactly_once;
+mod leadership;
+mod simulation;
+mod transports;
+mod versions;
