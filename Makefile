@@ -75,7 +75,7 @@ THREADS = $(shell echo $$((2 * $$(getconf _NPROCESSORS_ONLN))))
 PURE = $(addprefix quorate-,consensus-api engine-core engine-raft engine-multipaxos engine-quepaxa replica memory testkit) \
 	engine-fixed kv-api kv-machine kv-core linearizability simulator
 # The packages of the library.
-LIBRARY = quorate $(filter quorate-%,$(PURE)) quorate-storage-rocks quorate-transport-quic
+LIBRARY = quorate $(filter quorate-%,$(PURE)) quorate-metrics quorate-storage-rocks quorate-transport-quic
 
 .PHONY: help demo diagram cluster test test-long check build lint advisories mutants bench compare compare-etcd simulate fit site sim soak soak-long overload schemathesis switch deps
 
@@ -91,6 +91,7 @@ help:
 	@echo "make test-etcd   install etcd and five of its clients; test them, 'etcdctl check perf' and random requests"
 	@echo "make test-kubernetes [ENGINE=raft|paxos|quepaxa] [STEPS=names]   fetch Kubernetes' control plane, and run it on each engine"
 	@echo "make test-variation   test, draw and compare a variation of Raft in a crate outside the repository"
+	@echo "make test-features   build the library with each set of its features, and run a cluster with it"
 	@echo "make deb       a Debian package in target/debian; needs cargo-deb"
 	@echo "make mutants   known bugs in a copy of the source, each of which must be found"
 	@echo "make lint      format, clippy, rustdoc, licences, the library's packages, links and words of the documentation"
@@ -185,6 +186,13 @@ test-kubernetes: deps
 	$(BUILD) --bin kv-service
 	testing/kubernetes/run.py --engine $(ENGINE) $(STEPS)
 
+# The library with each set of features but the default set. RocksDB may be compiled again.
+.PHONY: test-features
+test-features: deps
+	for features in '' quic rocksdb; do \
+		$(CARGO) test --release --package quorate --no-default-features --features "$$features" --doc || exit; \
+	done
+
 .PHONY: test-variation
 test-variation: deps
 	scripts/test-variation
@@ -203,6 +211,7 @@ lint: deps
 	scripts/cargo-deny --offline check licenses bans sources
 	$(CARGO) package --quiet --no-verify --allow-dirty --no-metadata $(LIBRARY:%=--package %)
 	$(CARGO) clippy --release --workspace --all-targets -- --deny warnings
+	$(CARGO) clippy --release --package quorate --no-default-features -- --deny warnings
 	RUSTDOCFLAGS='--deny warnings' $(CARGO) doc --release --workspace --lib --examples --no-deps
 
 # Downloads the RustSec database.

@@ -1,50 +1,40 @@
-//! A replicated counter on RocksDB and QUIC. Each line of input adds a number, and an empty line reads the sum.
+//! A replicated counter on RocksDB and QUIC. Each line of input adds a number, and any other line reads the sum.
 
-use quorate::{BoxError, Builder, InMemoryStateMachine, MULTI_PAXOS, NodeId, RAFT, Security, SnapshotSettings};
+use quorate::{BoxError, Builder, Context, InMemoryStateMachine, MULTI_PAXOS, NodeId, QUEPAXA, RAFT, Security};
 
-#[derive(Default)]
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
 struct Counter(i64);
 
 impl InMemoryStateMachine for Counter {
-    fn apply(&mut self, command: &[u8]) -> Vec<u8> {
-        let Ok(number) = String::from_utf8_lossy(command).parse() else { return "not a number".into() };
+    type Command = i64;
+    type Reply = i64;
+
+    fn apply(&mut self, number: i64, _: Context) -> i64 {
         self.0 = self.0.wrapping_add(number);
-        self.0.to_string().into()
-    }
-
-    fn snapshot(&self) -> Vec<u8> {
-        self.0.to_le_bytes().into()
-    }
-
-    fn restore(&mut self, snapshot: &[u8]) -> Result<(), BoxError> {
-        self.0 = i64::from_le_bytes(snapshot.try_into()?);
-        Ok(())
+        self.0
     }
 }
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
-    const USAGE: &str = "usage: embedding raft|paxos ID DIRECTORY ADDRESS...";
+    const USAGE: &str = "usage: embedding raft|paxos|quepaxa ID DIRECTORY ADDRESS...";
     let arguments: Vec<String> = std::env::args().collect();
-    let [_, engine, id, directory, addresses @ ..] = &arguments[..] else { return Err(USAGE.into()) };
-    let engine = [RAFT, MULTI_PAXOS].into_iter().find(|known| known.name().as_str() == engine).ok_or(USAGE)?;
+    let [_, name, id, directory, addresses @ ..] = &arguments[..] else { return Err(USAGE.into()) };
+    let engine = [RAFT, MULTI_PAXOS, QUEPAXA].into_iter().find(|it| it.name().as_str() == name).ok_or(USAGE)?;
 
     let node = Builder::new(NodeId(id.parse()?), engine, Security::Development)
         .peers((1..).map(NodeId).zip(addresses))
-        .snapshots(SnapshotSettings::default().with(|settings| {
-            settings.entries = 100;
-            settings.tail_entries = 10;
-        }))
+        .snapshots(quorate::SnapshotSettings::default().with(|it| (it.entries, it.tail_entries) = (100, 10)))
         .start(directory, Counter::default())
         .await
         .map_err(|error| error.to_string())?;
 
     for line in std::io::stdin().lines() {
-        let result = match line? {
-            line if line.is_empty() => node.read(|counter| counter.0.to_string()).await,
-            line => node.propose(line).await.map(|applied| String::from_utf8_lossy(&applied.reply).into_owned()),
+        let sum = match line?.parse() {
+            Ok(number) => node.propose(number).await,
+            Err(_) => node.read(|counter| counter.0).await,
         };
-        println!("{}", result.unwrap_or_else(|error| format!("error: {error}")));
+        println!("{}", sum.map_or_else(|error| format!("error: {error}"), |sum| sum.to_string()));
     }
     Ok(node.shutdown().await?)
 }

@@ -1,4 +1,4 @@
-//! Runs the example as three processes, and compares it with its listing in the documentation.
+//! Runs each example as three processes, and compares the counter with its listing in the documentation.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
@@ -15,10 +15,11 @@ use tokio::process::{Child, ChildStdout, Command};
 use crate::common::{unique_address, within_limit};
 
 #[test]
-fn the_document_lists_the_whole_example_in_under_60_lines() {
+fn the_document_lists_the_whole_example_in_at_most_40_lines() {
     let (source, document) = (include_str!("../src/main.rs"), include_str!("../../../docs/embedding.md"));
     assert!(document.contains(&format!("```rust\n{source}```\n")), "copy src/main.rs into docs/embedding.md");
-    assert!(source.lines().count() < 60);
+    assert!(source.lines().count() <= 40);
+    assert!(include_str!("../src/bin/accounts.rs").lines().count() < 150);
 }
 
 struct Process {
@@ -27,6 +28,9 @@ struct Process {
 }
 
 struct Processes {
+    /// Whether the processes run the example `accounts`. Its sum is one account's balance.
+    is_on_disk: bool,
+    transfers: u64,
     engine: &'static str,
     addresses: [String; 3],
     running: [Option<Process>; 3],
@@ -36,9 +40,9 @@ struct Processes {
 }
 
 impl Processes {
-    fn new(engine: &'static str) -> Processes {
+    fn new(engine: &'static str, is_on_disk: bool) -> Processes {
         let (addresses, root) = (std::array::from_fn(|_| unique_address()), tempfile::tempdir().unwrap());
-        Processes { engine, addresses, running: Default::default(), sum: 0..=0, root }
+        Processes { is_on_disk, transfers: 0, engine, addresses, running: Default::default(), sum: 0..=0, root }
     }
 
     fn directory(&self, id: usize) -> PathBuf {
@@ -46,7 +50,11 @@ impl Processes {
     }
 
     fn start(&mut self, id: usize) {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_embedding"));
+        let mut command = Command::new(if self.is_on_disk {
+            env!("CARGO_BIN_EXE_accounts")
+        } else {
+            env!("CARGO_BIN_EXE_embedding")
+        });
         command.args([self.engine, &id.to_string()]).arg(self.directory(id)).args(&self.addresses);
         command.env("XDG_STATE_HOME", self.root.path()).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.kill_on_drop(true).spawn().unwrap();
@@ -61,11 +69,17 @@ impl Processes {
 
     /// Sends a line, and returns the sum in the response, or `None` after an error.
     async fn request(&mut self, id: usize, line: &str) -> Option<i64> {
+        self.transfers += 1;
+        let line = match (self.is_on_disk, line) {
+            (false, _) => line.to_owned(),
+            (true, "") => "balance alice".to_owned(),
+            (true, _) => format!("transfer {} bank alice {line}", self.transfers),
+        };
         let Process { child, output } = self.running[id - 1].as_mut().unwrap();
         child.stdin.as_mut().unwrap().write_all(format!("{line}\n").as_bytes()).await.unwrap();
         let response = output.next_line().await.unwrap().expect("the process runs");
         assert!(!response.contains("has stopped"), "{response}");
-        (!response.starts_with("error: ")).then(|| response.parse().unwrap())
+        (!response.starts_with("error: ")).then(|| response.trim_start_matches("bank has -").parse().unwrap())
     }
 
     /// Checks a sum. Later sums must not be smaller.
@@ -108,8 +122,8 @@ fn count_names(directory: &Path, matches: impl Fn(&str) -> bool) -> usize {
     items.filter(|item| matches(item.as_ref().unwrap().file_name().to_str().unwrap())).count()
 }
 
-async fn kill_and_restart_nodes(engine: &'static str) {
-    let mut nodes = Processes::new(engine);
+async fn kill_and_restart_nodes(engine: &'static str, is_on_disk: bool) {
+    let mut nodes = Processes::new(engine, is_on_disk);
     (1..=3).for_each(|id| nodes.start(id));
     for id in 1..=3 {
         nodes.increment(id).await;
@@ -150,10 +164,21 @@ async fn kill_and_restart_nodes(engine: &'static str) {
 
 #[tokio::test]
 async fn with_raft_the_sum_survives_kills_a_snapshot_and_a_restart_of_all_nodes() {
-    within_limit(kill_and_restart_nodes("raft")).await;
+    for is_on_disk in [false, true] {
+        within_limit(kill_and_restart_nodes("raft", is_on_disk)).await;
+    }
 }
 
 #[tokio::test]
 async fn with_paxos_the_sum_survives_kills_a_snapshot_and_a_restart_of_all_nodes() {
-    within_limit(kill_and_restart_nodes("paxos")).await;
+    for is_on_disk in [false, true] {
+        within_limit(kill_and_restart_nodes("paxos", is_on_disk)).await;
+    }
+}
+
+#[tokio::test]
+async fn with_quepaxa_the_sum_survives_kills_a_snapshot_and_a_restart_of_all_nodes() {
+    for is_on_disk in [false, true] {
+        within_limit(kill_and_restart_nodes("quepaxa", is_on_disk)).await;
+    }
 }

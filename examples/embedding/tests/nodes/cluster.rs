@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate::engine::EngineFactory;
 use quorate::transport::{Authority, CertificateName};
-use quorate::{BoxError, Builder, InMemoryStateMachine, Node, NodeId, RequestError, Security, StartError};
+use quorate::{Builder, Context, InMemoryStateMachine, Node, NodeId, RequestError, Security, StartError};
 use tempfile::TempDir;
 
 use crate::common::unique_address;
@@ -14,22 +14,21 @@ use crate::common::unique_address;
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A set of words. Adding a word twice changes nothing, so a command with an unknown outcome can be repeated.
-#[derive(Default)]
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Words(BTreeSet<String>);
 
 impl InMemoryStateMachine for Words {
-    fn apply(&mut self, command: &[u8]) -> Vec<u8> {
-        self.0.insert(String::from_utf8_lossy(command).into_owned());
-        Vec::new()
-    }
+    type Command = String;
+    type Reply = ();
 
-    fn snapshot(&self) -> Vec<u8> {
-        Vec::from_iter(self.0.iter().cloned()).join(" ").into()
+    fn apply(&mut self, word: String, _: Context) {
+        self.0.insert(word);
     }
+}
 
-    fn restore(&mut self, snapshot: &[u8]) -> Result<(), BoxError> {
-        self.0 = str::from_utf8(snapshot)?.split_whitespace().map(str::to_owned).collect();
-        Ok(())
+impl Words {
+    pub(crate) fn text(&self) -> String {
+        Vec::from_iter(self.0.iter().cloned()).join(" ")
     }
 }
 
@@ -44,13 +43,13 @@ pub(crate) async fn retry<R>(request: impl AsyncFn() -> Result<R, RequestError>)
     }
 }
 
-pub(crate) async fn add(node: &Node<Words>, word: &'static str) {
-    retry(async || node.propose(word).await).await;
+pub(crate) async fn add(node: &Node<Words>, word: &str) {
+    retry(async || node.propose(word.into()).await).await;
 }
 
 /// Returns the words in alphabetical order, by a linearizable read.
 pub(crate) async fn words(node: &Node<Words>) -> String {
-    String::from_utf8(retry(async || node.read(Words::snapshot).await).await).unwrap()
+    retry(async || node.read(Words::text).await).await
 }
 
 pub(crate) async fn until(condition: impl Fn() -> bool) {

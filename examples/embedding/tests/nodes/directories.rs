@@ -1,12 +1,13 @@
 //! A node starts only on its own, current data directory.
 
 use std::path::Path;
+use std::time::Duration;
 
 use quorate::engine::EngineFactory;
 use quorate::store::StorageError;
 use quorate::{Builder, MULTI_PAXOS, MemberError, MembershipError, NodeId, RAFT, StartError, StopError};
 
-use crate::cluster::{Cluster, POLL_INTERVAL, Words, add, words};
+use crate::cluster::{Cluster, Words, add, words};
 use crate::common::{unique_address, within_limit};
 use crate::members::rejection;
 
@@ -32,23 +33,22 @@ async fn a_directory_of_another_node_or_engine_is_rejected_and_stays_usable() {
         assert!(matches!(open(other_engine).await, StorageError::OtherEngine { .. }));
 
         let one = cluster.start(1).await.unwrap();
-        assert_eq!(one.read_stale(quorate::InMemoryStateMachine::snapshot).await.unwrap(), b"a", "saved at shutdown");
+        assert_eq!(one.read_stale(Words::text).await.unwrap(), "a", "saved at shutdown");
         one.shutdown().await.unwrap();
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dropping_a_node_frees_its_directory() {
+async fn a_start_succeeds_at_once_after_a_node_or_a_start_was_dropped() {
     let cluster = Cluster::new(RAFT, 1);
     within_limit(async {
         add(&cluster.start(1).await.unwrap(), "a").await;
-        let one = loop {
-            match cluster.builder(1).listen(unique_address()).start(cluster.directory(1), Words::default()).await {
-                Err(StartError::Directory(StorageError::InUse { .. })) => tokio::time::sleep(POLL_INTERVAL).await,
-                started => break started.unwrap(),
-            }
-        };
+        for micros in (0..16).map(|doublings| 5 << doublings) {
+            let dropped = tokio::time::timeout(Duration::from_micros(micros), cluster.start(1)).await;
+            drop(dropped.map(Result::unwrap));
+        }
+        let one = cluster.start(1).await.unwrap();
         assert_eq!(words(&one).await, "a");
         one.shutdown().await.unwrap();
     })
@@ -119,7 +119,7 @@ async fn an_old_copy_of_a_directory_stops_and_never_opens_again(engine: EngineFa
 
     let three = cluster.start(3).await.unwrap();
     assert!(matches!(three.stopped().await, Err(StopError::Outdated(_))));
-    let error = three.propose("b").await.unwrap_err();
+    let error = three.propose("b".into()).await.unwrap_err();
     assert!(error.to_string().contains("went back in time"), "{error}");
     let error = cluster.start(3).await.unwrap_err();
     assert!(error.to_string().contains("is an old copy"), "{error}");

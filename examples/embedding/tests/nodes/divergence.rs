@@ -1,9 +1,10 @@
 //! Nodes that run different builds of a state machine. Only a difference in their states stops a node.
 
+use std::io::{Read, Write};
 use std::time::Duration;
 
 use quorate::engine::EngineFactory;
-use quorate::{BoxError, Divergence, FatalError, InMemoryStateMachine, Node, StartError, StopError};
+use quorate::{BoxError, Context, Divergence, FatalError, InMemoryStateMachine, Node, Snapshot, StartError, StopError};
 
 use crate::cluster::{Cluster, retry};
 
@@ -21,25 +22,29 @@ const OLD: Build = Build { value: 0, limit: 3, error: "unknown command", has_new
 const NEW: Build = Build { limit: 30, ..OLD };
 
 impl InMemoryStateMachine for Build {
-    fn apply(&mut self, command: &[u8]) -> Vec<u8> {
-        if command != b"raise" {
-            return self.error.into();
+    type Command = String;
+    type Reply = Result<(), String>;
+
+    fn apply(&mut self, command: String, _: Context) -> Result<(), String> {
+        if command != "raise" {
+            return Err(self.error.into());
         }
         self.value = self.limit;
-        Vec::new()
-    }
-
-    fn snapshot(&self) -> Vec<u8> {
-        if self.has_new_encoding { vec![self.value, 2] } else { vec![self.value] }
-    }
-
-    fn restore(&mut self, snapshot: &[u8]) -> Result<(), BoxError> {
-        self.value = *snapshot.first().ok_or("the snapshot is empty")?;
         Ok(())
     }
 
-    fn fingerprint(&self) -> Vec<u8> {
-        vec![self.value]
+    fn fingerprint(&self) -> Result<u64, BoxError> {
+        Ok(self.value.into())
+    }
+}
+
+impl Snapshot for Build {
+    fn save(&self, to: &mut dyn Write) -> Result<(), BoxError> {
+        Ok(to.write_all(&[self.value, 2][..1 + usize::from(self.has_new_encoding)])?)
+    }
+
+    fn restore(&mut self, from: &mut dyn Read) -> Result<(), BoxError> {
+        Ok(from.read_exact(std::array::from_mut(&mut self.value))?)
     }
 }
 
@@ -67,7 +72,8 @@ async fn other_replies_and_another_encoding_stop_no_node(engine: EngineFactory) 
     let reworded = Build { error: "invalid command", has_new_encoding: true, ..OLD };
     let nodes = start_three(&cluster, [OLD, reworded, Build { error: "what?", ..OLD }]).await;
     for command in ["lower", "raise"] {
-        retry(async || nodes[0].propose(command).await).await;
+        let reply = retry(async || nodes[0].propose(command.into()).await).await;
+        assert_eq!(reply.is_ok(), command == "raise");
     }
     // A difference would stop the two followers after five reports.
     tokio::time::sleep(Duration::from_secs(8)).await;
@@ -80,7 +86,7 @@ async fn other_replies_and_another_encoding_stop_no_node(engine: EngineFactory) 
 async fn an_outvoted_directory_never_serves_again(engine: EngineFactory) {
     let cluster = Cluster::new(engine, 3);
     let [one, two, three] = start_three(&cluster, [NEW, NEW, OLD]).await;
-    retry(async || one.propose("raise").await).await;
+    retry(async || one.propose("raise".into()).await).await.unwrap();
     assert!(divergence(&three).await.is_outvoted);
     assert!(three.read_stale(|build| build.value).await.is_err());
     three.shutdown().await.unwrap_err();
@@ -97,7 +103,7 @@ async fn a_node_that_stops_without_a_majority_can_be_compared_again(engine: Engi
     let (cluster, builds) = (Cluster::new(engine, 3), [OLD, NEW, OLD]);
     let nodes = start_three(&cluster, builds).await;
     nodes[2].shutdown().await.unwrap();
-    retry(async || nodes[0].propose("raise").await).await;
+    retry(async || nodes[0].propose("raise".into()).await).await.unwrap();
     let (id, found) = tokio::select! {
         found = divergence(&nodes[0]) => (1, found),
         found = divergence(&nodes[1]) => (2, found),

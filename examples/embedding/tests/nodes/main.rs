@@ -1,4 +1,4 @@
-//! Tests of `quorate` with whole nodes. They compile all engines, so they are in this package, which is not optimised.
+//! Tests of `quorate` with real directories and sockets.
 //!
 //! No test here may start a process: until its `exec`, the child would hold the directory locks of all other tests.
 
@@ -32,4 +32,5 @@ mod common;
 mod directories;
 mod divergence;
 mod members;
+mod repair;
 mod settings;

@@ -5,8 +5,8 @@ use quorate::engine::EngineFactory;
 use quorate::engine::Role;
 use quorate::store::StoreId;
 use quorate::{
-    Builder, JoinRequest, JoinTicket, MULTI_PAXOS, MemberError, MembershipError, Node, NodeId, RAFT, ReplicatedLog,
-    SnapshotSettings, StartError,
+    Builder, JoinRequest, JoinTicket, MULTI_PAXOS, MemberError, MembershipError, Node, NodeId, RAFT, Rejection,
+    ReplicatedLog, RequestError, SnapshotSettings, StartError,
 };
 
 use crate::cluster::{Cluster, POLL_INTERVAL, Words, add, until, words};
@@ -42,7 +42,7 @@ async fn a_node_joins_by_snapshot_votes_and_outlives_the_founder(engine: EngineF
     one.shutdown().await.unwrap();
     add(&two, "b").await;
 
-    let address = two.local_addr().to_string();
+    let address = two.local_addr().unwrap().to_string();
     two.shutdown().await.unwrap();
     let builder = cluster.builder(2).listen(address);
     let two = builder.join(cluster.directory(2), Words::default(), async |_| Err("asked again".into())).await.unwrap();
@@ -61,8 +61,8 @@ async fn a_cluster_switches_to_each_other_engine_and_restarts_in_the_last(engine
     let (node, names) = (start().await.unwrap(), engine.engines().names());
     add(&node, "a").await;
     for (name, word) in names[1..].iter().zip(["b", "c"]) {
-        node.replica().switch_engine(*name, std::time::Duration::from_secs(60)).await.unwrap();
-        until(|| node.status().engine_name == *name).await;
+        node.switch_engine(engine.starting_with(*name)).await.unwrap();
+        assert_eq!(node.status().engine_name, *name);
         add(&node, word).await;
     }
     node.shutdown().await.unwrap();
@@ -121,7 +121,25 @@ async fn a_node_that_has_moved_updates_its_address(engine: EngineFactory) {
     tokio::try_join!(one.shutdown(), two.shutdown(), three.shutdown()).unwrap();
 }
 
+async fn a_node_that_was_removed_while_it_was_down_says_so(engine: EngineFactory) {
+    let (cluster, node) = (Cluster::new(engine, 3), NodeId(3));
+    let [one, two, three] = cluster.start_three().await;
+    add(&three, "a").await;
+    three.shutdown().await.unwrap();
+    one.remove(node).await.unwrap();
+    let three = cluster.start(3).await.unwrap();
+    let (proposed, removed) = tokio::join!(three.propose("b".into()), three.remove(NodeId(1)));
+    // The leader serves a removed node until that node has learned of its removal, so the proposal may succeed.
+    assert!(proposed.is_err() || words(&one).await == "a b");
+    for error in proposed.err().map(|error| error.to_string()).into_iter().chain([removed.unwrap_err().to_string()]) {
+        assert!(error.contains("node 3 was removed"), "{error}");
+    }
+    assert_eq!(three.read(|_| ()).await, Err(RequestError::Rejected(Rejection::Removed { node })));
+    tokio::try_join!(one.shutdown(), two.shutdown(), three.shutdown()).unwrap();
+}
+
 with_each_engine!(
+    a_node_that_was_removed_while_it_was_down_says_so,
     a_node_joins_by_snapshot_votes_and_outlives_the_founder,
     a_cluster_switches_to_each_other_engine_and_restarts_in_the_last,
     a_join_can_be_repeated_but_only_with_the_same_directory,
@@ -140,7 +158,7 @@ async fn every_operation_can_run_in_a_spawned_task() {
         let two = second.join(cluster.directory(2), Words::default(), ask).await.unwrap();
         one.promote(NodeId(2)).await.unwrap();
         one.remove(NodeId(2)).await.unwrap();
-        while one.propose("a").await.is_err() || one.read(|_| ()).await.is_err() {
+        while one.propose("a".into()).await.is_err() || one.read(|_| ()).await.is_err() {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         tokio::try_join!(one.shutdown(), two.shutdown()).unwrap();

@@ -6,7 +6,7 @@ use quorate::WriteQuorum;
 use quorate::store::MemoryStore;
 use quorate::store::read_applied;
 use quorate::store::{Store, StoreId, StoreOwner};
-use quorate::{Builder, NodeId, RAFT, Rejection, RequestError, Security, StartError};
+use quorate::{Builder, NodeId, RAFT, Security, StartError};
 
 use crate::cluster::{Cluster, Words, add, words};
 use crate::common::{unique_address, within_limit};
@@ -55,9 +55,8 @@ async fn a_node_runs_on_a_store_in_memory_that_belongs_to_it() {
     within_limit(async {
         let ready = builder(1).bind(store.clone()).await.unwrap().bootstrap().await.unwrap();
         assert_eq!(store.ident().cluster, Some(ready.cluster()));
-        let node = ready.start(Words::default()).unwrap();
+        let node = ready.start(Words::default()).await.unwrap();
         add(&node, "a").await;
-        assert!(matches!(node.propose("").await, Err(RequestError::Rejected(Rejection::Unsupported { .. }))));
         assert_eq!(words(&node).await, "a");
         node.shutdown().await.unwrap();
     })
