@@ -9,7 +9,6 @@
 //! because builds may word replies differently. So at the limit on bytes, a command is remembered without its reply.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::ops::ControlFlow;
 
 use consensus_api::session::{Deadlines, ReplyWindow, RequestState, deadline};
@@ -54,9 +53,9 @@ impl Modified {
 
     /// A record that comes and goes between two writes leaves nothing to write.
     fn on_remove(&mut self, id: &SessionId, number: u64) {
-        match self.0.entry((id.clone(), number)) {
-            Entry::Occupied(modified) if !*modified.get() => _ = modified.remove(),
-            modified => _ = modified.or_insert(true),
+        let key = (id.clone(), number);
+        if self.0.remove(&key) != Some(false) {
+            self.0.insert(key, true);
         }
     }
 }
