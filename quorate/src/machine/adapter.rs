@@ -208,7 +208,7 @@ impl Adapter {
 
 impl StateMachine for Adapter {
     fn applied(&self) -> Result<AppliedState, StoreError> {
-        let StateHash { hash, hashed_at, .. } = self.state_hash;
+        let (hash, hashed_at) = self.state_hash.reported();
         Ok(AppliedState { state_hash: hash, state_hashed_at: hashed_at, ..self.applied.clone() })
     }
 

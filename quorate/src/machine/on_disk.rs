@@ -54,7 +54,7 @@ impl<M: OnDiskStateMachine> Machine for OnDisk<M> {
 
     fn executor(machine: Reader<Self>, tables: Arc<dyn Tables>) -> Box<dyn Executor> {
         let machine = machine.blocking_read(|OnDisk(machine)| machine.clone());
-        Box::new(InTables { machine, tables, changes: Changes::default(), prepared: None })
+        Box::new(InTables { machine, tables, changes: Changes::new(M::VERSION), prepared: None })
     }
 
     fn with_state<R>(
@@ -90,6 +90,7 @@ impl<M: OnDiskStateMachine> Executor for InTables<M> {
 
     fn execute(&mut self, context: Context) -> Result<Result<Vec<u8>, BoxError>, MachineError> {
         let Some(command) = self.prepared.take() else { unreachable!("no command was prepared") };
+        self.changes.enter(context.version);
         let mut records = Records::new(self.tables.clone(), std::mem::take(&mut self.changes));
         let reply = self.machine.apply(command, context, &mut records)?;
         self.changes = records.into_changes()?;
@@ -101,7 +102,7 @@ impl<M: OnDiskStateMachine> Executor for InTables<M> {
     }
 
     fn restore(&mut self, _: &mut dyn Read) -> Result<(), BoxError> {
-        self.changes = Changes::load(&*self.tables)?;
+        self.changes = Changes::load(&*self.tables, M::VERSION)?;
         Ok(())
     }
 

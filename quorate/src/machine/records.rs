@@ -1,7 +1,7 @@
 //! The ordered records of a state machine on disk.
 //!
 //! ```text
-//!   key ──▶ the record's hash (8 bytes), the encoded value          "hash" ──▶ the sum of all records' hashes
+//!   key ──▶ the record's hash and the context's version (12 bytes), the encoded value          "hash" ──▶ `Sum`
 //! ```
 //!
 //! Each record stores its hash, because another build may have written it, and may have used another type.
@@ -11,18 +11,19 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use consensus_api::{StoreError, TableBatch, TableRead, Tables};
+use bytes::{Buf, Bytes};
+use consensus_api::{StoreError, TableBatch, TableRead, Tables, codec};
 use self_cell::self_cell;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
 
+use super::state_hash::INCOMPARABLE;
 use super::tables::{RECORDS, STATE};
 use super::{BoxError, MachineError, encoding, fingerprint};
 
 const HASH_KEY: &[u8] = b"hash";
-const HASH_BYTES: usize = size_of::<u64>();
+const HEADER_BYTES: usize = size_of::<u64>() + size_of::<u32>();
 
 type BoxedView<'a> = Box<dyn TableRead + 'a>;
 
@@ -34,36 +35,66 @@ self_cell!(
     }
 );
 
-/// The changes that the tables do not have yet, and the hash of all records including these changes.
+/// The sum of the hashes of the records that were written since the context's version last rose.
+///
+/// During an upgrade, one node writes a record with the old type, and another with the new type. Their hashes differ even
+/// after both run the new build. So a sum is comparable only if this build's version has written all its records. All
+/// nodes begin a new sum with the command that completes the upgrade.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+struct Sum {
+    hash: u64,
+    context_version: u32,
+    /// The lowest and the highest version of the builds that have written the records.
+    writers: Option<(u32, u32)>,
+}
+
+impl Sum {
+    /// Returns what a stored record contributes.
+    fn share_of(&self, mut stored: &[u8]) -> u64 {
+        let (hash, version) = (stored.try_get_u64_le().unwrap_or(0), stored.try_get_u32_le());
+        if version == Ok(self.context_version) { hash } else { 0 }
+    }
+}
+
+/// The changes that the tables do not have yet, and the sum including these changes.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
     /// `None` deletes a record.
     records: BTreeMap<Vec<u8>, Option<Bytes>>,
-    hash: u64,
+    sum: Sum,
+    /// The version of this build.
+    version: u32,
 }
 
 impl Changes {
-    pub(super) fn load(tables: &dyn Tables) -> Result<Changes, StoreError> {
-        Ok(Changes {
-            records: BTreeMap::new(),
-            hash: tables.get(STATE, HASH_KEY)?.map_or(0, |stored| hash_in(&stored)),
-        })
+    /// Returns the changes of blank tables.
+    pub(super) fn new(version: u32) -> Changes {
+        Changes { version, ..Changes::default() }
+    }
+
+    pub(super) fn load(tables: &dyn Tables, version: u32) -> Result<Changes, BoxError> {
+        let sum = tables.get(STATE, HASH_KEY)?.map(|stored| codec::decode(&stored)).transpose()?;
+        Ok(Changes { sum: sum.unwrap_or_default(), ..Changes::new(version) })
+    }
+
+    /// Call it before each command.
+    pub(super) fn enter(&mut self, context_version: u32) {
+        if context_version != self.sum.context_version {
+            self.sum = Sum { context_version, ..Sum::default() };
+        }
     }
 
     pub(super) fn hash(&self) -> u64 {
-        self.hash
+        let is_comparable = self.sum.writers.is_none_or(|writers| writers == (self.version, self.version));
+        if is_comparable { self.sum.hash } else { INCOMPARABLE }
     }
 
     pub(super) fn move_to(&mut self, batch: &mut TableBatch) {
         batch
             .changes
             .extend(std::mem::take(&mut self.records).into_iter().map(|(key, value)| (RECORDS, key.into(), value)));
-        batch.put(STATE, HASH_KEY, self.hash.to_le_bytes().to_vec());
+        batch.put(STATE, HASH_KEY, codec::encode(&self.sum).unwrap_or_else(|error| unreachable!("{error}")));
     }
-}
-
-fn hash_in(stored: &[u8]) -> u64 {
-    stored.first_chunk().copied().map_or(0, u64::from_le_bytes)
 }
 
 /// The state of an [`OnDiskStateMachine`](super::OnDiskStateMachine): serde values, ordered by the bytes of their keys.
@@ -107,7 +138,11 @@ impl Records {
     pub fn put<V: Serialize + ?Sized>(&mut self, key: impl AsRef<[u8]>, value: &V) -> Result<(), StoreError> {
         let key = key.as_ref();
         let hash = XxHash3_64::oneshot_with_seed(fingerprint(value).map_err(invalid(key))?, key);
-        let stored = [&hash.to_le_bytes(), &encoding::encode(value).map_err(invalid(key))?[..]].concat();
+        let (Changes { sum, version, .. }, encoded) =
+            (&mut self.changes, encoding::encode(value).map_err(invalid(key))?);
+        let (lowest, highest) = sum.writers.unwrap_or((*version, *version));
+        sum.writers = Some((lowest.min(*version), highest.max(*version)));
+        let stored = [&hash.to_le_bytes()[..], &sum.context_version.to_le_bytes(), &encoded].concat();
         self.replace(key, Some(stored.into())).map(drop)
     }
 
@@ -118,8 +153,10 @@ impl Records {
 
     fn replace(&mut self, key: &[u8], stored: Option<Bytes>) -> Result<bool, StoreError> {
         let before = self.stored(key)?;
-        let [removed, added] = [&before, &stored].map(|record| record.as_deref().map_or(0, hash_in));
-        self.changes.hash = self.changes.hash.wrapping_sub(removed).wrapping_add(added);
+        let sum = &mut self.changes.sum;
+        let [removed, added] =
+            [&before, &stored].map(|record| record.as_deref().map_or(0, |record| sum.share_of(record)));
+        sum.hash = sum.hash.wrapping_sub(removed).wrapping_add(added);
         self.changes.records.insert(key.to_vec(), stored);
         Ok(before.is_some())
     }
@@ -160,7 +197,7 @@ impl std::fmt::Debug for Records {
 }
 
 fn decode<V: DeserializeOwned>(key: &[u8], stored: &[u8]) -> Result<V, StoreError> {
-    encoding::decode(stored.get(HASH_BYTES..).unwrap_or_default()).map_err(invalid(key))
+    encoding::decode(stored.get(HEADER_BYTES..).unwrap_or_default()).map_err(invalid(key))
 }
 
 fn invalid(key: &[u8]) -> impl FnOnce(BoxError) -> StoreError {

@@ -15,6 +15,8 @@ use replica::catch_panic;
 use super::executor::Executor;
 use super::{BoxError, MachineError};
 
+/// The fingerprint of a state that cannot be compared with the states of other nodes.
+pub(super) const INCOMPARABLE: u64 = u64::MAX;
 /// A period is at least this many times as long as the last hash took.
 const PERIOD_PER_HASH_TIME: u32 = 50;
 /// If the last hash took longer, the next hash is computed on another thread.
@@ -41,9 +43,9 @@ impl Running {
 /// The hash of a recent state.
 #[derive(Default)]
 pub(super) struct StateHash {
-    pub(super) hash: u64,
+    hash: u64,
     /// The last index before the first command that the hash does not cover, or `None` if it covers all commands.
-    pub(super) hashed_at: Option<LogIndex>,
+    hashed_at: Option<LogIndex>,
     took: Duration,
     running: Option<Running>,
     /// Makes every hash count as instant, so that a simulation does not depend on the clock.
@@ -67,6 +69,11 @@ impl StateHash {
         (self.hash, self.hashed_at, self.running) = (hash, hashed_at, None);
         self.took = if self.is_simulated { Duration::ZERO } else { took };
         Ok(())
+    }
+
+    /// Returns the hash and its index for other nodes. An incomparable state passes for the blank state at index zero.
+    pub(super) fn reported(&self) -> (u64, Option<LogIndex>) {
+        if self.hash == INCOMPARABLE { (0, Some(LogIndex::ZERO)) } else { (self.hash, self.hashed_at) }
     }
 
     /// Returns the hash in progress, which holds a copy of the state.

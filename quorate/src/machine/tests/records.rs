@@ -71,3 +71,42 @@ fn the_hash_depends_only_on_the_records_and_survives_a_power_failure_with_them()
     let error = try_open(Register::<1>::default(), &tables[0]).err().unwrap();
     assert!(matches!(error, MachineError::OtherKind { is_on_disk: true }), "{error}");
 }
+
+/// Stores each command under the key "k", with a type that depends on the version.
+#[derive(Clone)]
+struct Typed<const VERSION: u32>;
+
+impl<const V: u32> OnDiskStateMachine for Typed<V> {
+    type Command = u64;
+    type Reply = ();
+
+    const VERSION: u32 = V;
+
+    fn apply(&self, number: u64, _: Context, records: &mut Records) -> Result<(), StoreError> {
+        if V == 1 { records.put("k", &number) } else { records.put("k", &(number, "new field")) }
+    }
+}
+
+#[test]
+fn records_that_different_builds_have_written_are_not_compared_but_later_records_are() {
+    let tables: [Arc<MemoryTables>; 2] = Default::default();
+    let mut old = try_open(OnDisk(Typed::<1>), &tables[0]).unwrap();
+    let mut early = try_open(OnDisk(Typed::<2>), &tables[1]).unwrap();
+    old.run(5);
+    early.run(5);
+    drop(old);
+    let mut late = try_open(OnDisk(Typed::<2>), &tables[0]).unwrap();
+    assert_eq!((late.tick(1).1, early.tick(1).1), (Some(LogIndex::ZERO), None));
+    for (second, numbers) in [(2, [6, 6]), (3, [7, 8])] {
+        let mut numbers = numbers.into_iter();
+        let [one, other] = [&mut late, &mut early].map(|node| {
+            node.submit(&Envelope {
+                version: 2,
+                ttl_ms: 60_000,
+                ..keyed(&second.to_string(), &numbers.next().unwrap())
+            });
+            node.tick(second)
+        });
+        assert_eq!((one.0 == other.0, one.1, other.1), (second == 2, None, None));
+    }
+}
