@@ -480,7 +480,7 @@ pub enum Rejection {
     /// The command needs a later version of the state machine than some member has reported.
     #[error(
         "the command needs version {required} of the state machine, but the cluster is at version {current}; upgrade \
-         and start every member, then retry"
+         and start every member, including this node, then retry"
     )]
     VersionNotReached {
         /// The version that the command needs.

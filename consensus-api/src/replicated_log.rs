@@ -54,7 +54,7 @@ pub enum RequestError {
         node: NodeId,
     },
     /// The replica has stopped. Requests in flight may have been applied.
-    #[error("the replica has stopped: {reason}; check its log and restart it")]
+    #[error("the replica has stopped: {reason}; fix the cause, and restart it")]
     Stopped {
         /// The reason why the replica stopped.
         reason: String,

@@ -148,11 +148,11 @@ impl fmt::Display for Divergence {
             Difference::State => write!(
                 f,
                 "this node has applied the same entries up to index {index} as node {peer}, but has another state, so \
-                 their builds differ or memory is faulty"
+                 their builds differ, the state machine is not deterministic, or memory is faulty"
             )?,
         }
         if *is_outvoted {
-            write!(f, "; a majority agrees with node {peer}, so install the build of that node, {REPLACE_NODE}")
+            write!(f, "; a majority agrees with node {peer}, so fix the cause, {REPLACE_NODE}")
         } else {
             write!(
                 f,

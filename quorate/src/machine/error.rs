@@ -40,8 +40,8 @@ pub enum MachineError {
         /// The message of the panic.
         message: String,
     },
-    /// The state cannot be encoded.
-    #[error("cannot encode the state: {0}; fix its encoding, and start the node again")]
+    /// The state cannot be encoded or hashed.
+    #[error("cannot encode or hash the state: {0}; fix its encoding, and start the node again")]
     Save(#[source] BoxError),
     /// [`Snapshot::restore`](super::Snapshot::restore) has failed.
     #[error("cannot restore the state from a snapshot: {0}; run a build that reads the snapshots of all nodes")]

@@ -2,7 +2,7 @@
 //!
 //! - The entries of a map or a `HashSet`, and the fields of a struct, are summed, so their order does not matter. Each
 //!   process iterates over a `HashMap` in another order.
-//! - Zero, false, `None` and empty values hash to zero, and such fields are left out. So a build can add a field.
+//! - `None`, `Some(None)` and `()` have one hash, because a restored state cannot tell them apart.
 //!
 //! Nodes compare the hashes and store them, so a change of this file needs a new data format and protocol version.
 
@@ -15,6 +15,8 @@ use super::BoxError;
 
 /// 2^64 divided by the golden ratio.
 const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
+/// The hash of the values that are encoded as nil.
+const NIL: u64 = 0;
 /// The collections that serde presents as sequences, although their order is no part of their value.
 const UNORDERED: [&str; 2] = ["HashSet", "BinaryHeap"];
 
@@ -38,7 +40,7 @@ fn pair(first: u64, second: u64) -> u64 {
 
 #[inline]
 fn bytes(bytes: &[u8]) -> u64 {
-    if bytes.is_empty() { 0 } else { XxHash3_64::oneshot(bytes) }
+    XxHash3_64::oneshot(bytes)
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -59,7 +61,8 @@ struct Hasher;
 /// The hash of a sequence, a map or a struct so far.
 #[derive(Default)]
 struct Compound {
-    variant: Option<Name>,
+    /// The name of the variant, or the kind of the value.
+    name: Name,
     hash: u64,
     /// The hash of the key whose value follows.
     key: u64,
@@ -79,7 +82,7 @@ impl Compound {
 
     #[inline]
     fn finish(self) -> Hash {
-        Ok(self.variant.map_or(mix(self.hash), |variant| pair(bytes(variant.as_bytes()), self.hash)))
+        Ok(pair(bytes(self.name.as_bytes()), self.hash))
     }
 }
 
@@ -95,10 +98,10 @@ macro_rules! integers {
 
 /// Begins a compound value, which may belong to a variant.
 macro_rules! compounds {
-    ($($method:ident($($argument:tt: $type:ty),*) => $variant:expr),*) => {$(
+    ($($method:ident($($argument:tt: $type:ty),*) => $name:expr),*) => {$(
         #[inline]
         fn $method(self, $($argument: $type),*) -> Result<Compound, Error> {
-            Ok(Compound { variant: $variant, ..Compound::default() })
+            Ok(Compound { name: $name, ..Compound::default() })
         }
     )*};
 }
@@ -115,18 +118,22 @@ impl Serializer for Hasher {
     type SerializeStructVariant = Compound;
 
     integers! {
-        serialize_bool bool, serialize_i8 i8, serialize_i16 i16, serialize_i32 i32, serialize_i64 i64,
+        serialize_i8 i8, serialize_i16 i16, serialize_i32 i32, serialize_i64 i64,
         serialize_u8 u8, serialize_u16 u16, serialize_u32 u32, serialize_u64 u64
     }
 
     compounds! {
-        serialize_seq(_: Option<usize>) => None,
-        serialize_tuple(_: usize) => None,
-        serialize_tuple_struct(_: Name, _: usize) => None,
-        serialize_tuple_variant(_: Name, _: u32, variant: Name, _: usize) => Some(variant),
-        serialize_map(_: Option<usize>) => None,
-        serialize_struct(_: Name, _: usize) => None,
-        serialize_struct_variant(_: Name, _: u32, variant: Name, _: usize) => Some(variant)
+        serialize_seq(_: Option<usize>) => "[]",
+        serialize_tuple(_: usize) => "[]",
+        serialize_tuple_struct(_: Name, _: usize) => "[]",
+        serialize_tuple_variant(_: Name, _: u32, variant: Name, _: usize) => variant,
+        serialize_map(_: Option<usize>) => "{}",
+        serialize_struct(_: Name, _: usize) => "{}",
+        serialize_struct_variant(_: Name, _: u32, variant: Name, _: usize) => variant
+    }
+
+    fn serialize_bool(self, value: bool) -> Hash {
+        Ok(pair(1, value.into()))
     }
 
     #[inline]
@@ -137,7 +144,7 @@ impl Serializer for Hasher {
     #[inline]
     fn serialize_u128(self, value: u128) -> Hash {
         // The casts take the two halves.
-        Ok(mix(value as u64 ^ mix((value >> 64) as u64)))
+        Ok(pair(2, value as u64 ^ mix((value >> 64) as u64)))
     }
 
     fn serialize_f32(self, value: f32) -> Hash {
@@ -146,7 +153,7 @@ impl Serializer for Hasher {
 
     fn serialize_f64(self, value: f64) -> Hash {
         // The bits of a NaN depend on the processor.
-        Ok(if value.is_nan() { ODD } else { mix(value.to_bits()) })
+        Ok(if value.is_nan() { ODD } else { pair(3, value.to_bits()) })
     }
 
     fn serialize_char(self, value: char) -> Hash {
@@ -162,19 +169,19 @@ impl Serializer for Hasher {
     }
 
     fn serialize_none(self) -> Hash {
-        Ok(0)
+        Ok(NIL)
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Hash {
-        Ok(pair(0, value.serialize(Hasher)?))
+        value.serialize(Hasher)
     }
 
     fn serialize_unit(self) -> Hash {
-        Ok(0)
+        Ok(NIL)
     }
 
     fn serialize_unit_struct(self, _: Name) -> Hash {
-        Ok(0)
+        Ok(NIL)
     }
 
     fn serialize_unit_variant(self, name: Name, index: u32, variant: Name) -> Hash {
@@ -190,7 +197,7 @@ impl Serializer for Hasher {
     }
 
     fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Hash {
-        let (mut all, name) = (Compound::default(), std::any::type_name::<I>());
+        let (mut all, name) = (Compound { name: "[]", ..Compound::default() }, std::any::type_name::<I>());
         let collection = name.split('<').next().unwrap_or(name);
         if UNORDERED.iter().any(|unordered| collection.ends_with(unordered)) {
             items.into_iter().try_for_each(|item| item.serialize(Hasher).map(|hash| all.add(hash, 0)))?;
@@ -234,11 +241,7 @@ macro_rules! structs {
             type Error = Error;
 
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: Name, value: &T) -> Result<(), Error> {
-                let value = value.serialize(Hasher)?;
-                if value != 0 {
-                    self.add(bytes(name.as_bytes()), value);
-                }
-                Ok(())
+                value.serialize(Hasher).map(|hash| self.add(bytes(name.as_bytes()), hash))
             }
 
             fn end(self) -> Hash {
@@ -288,22 +291,23 @@ mod tests {
     }
 
     #[test]
-    fn a_build_can_add_reorder_and_widen_fields() {
+    fn a_build_can_reorder_and_widen_fields() {
         #[derive(Serialize)]
         struct Old {
             name: &'static str,
             count: i8,
         }
-        #[derive(Default, Serialize)]
+        #[derive(Serialize)]
         struct New {
             count: i64,
-            tags: Vec<String>,
             name: &'static str,
-            owner: Option<u8>,
         }
-        let new = || New { name: "a", count: -1, ..New::default() };
-        assert_eq!(of(Old { name: "a", count: -1 }), of(new()));
-        assert_ne!(of(new()), of(New { owner: Some(0), ..new() }));
+        assert_eq!(of(Old { name: "a", count: -1 }), of(New { name: "a", count: -1 }));
+    }
+
+    #[test]
+    fn values_with_one_encoding_have_one_hash() {
+        assert_eq!([of(Some(None::<u8>)), of(Some(()))], [of(None::<u8>); 2]);
     }
 
     #[test]
@@ -314,6 +318,7 @@ mod tests {
         let mut hashes = lists.map(|list| of(Vec::from_iter(list.iter().map(|it| it.to_vec())))).to_vec();
         hashes.extend([map(&[(1, 1)]), map(&[(1, 2), (3, 4)]), map(&[(1, 4), (3, 2)]), map(&[(2, 1), (4, 3)])]);
         hashes.extend([of(Ok::<u8, u8>(1)), of(Err::<u8, u8>(1)), of(-1), of(u64::MAX), of("a"), of(0.5)]);
+        hashes.extend([of(()), of(0), of(0.0), of(false), of(true), of(1), of(""), map(&[])]);
         hashes.extend([
             of(vec![HashSet::from([1]), HashSet::from([2])]),
             of(vec![HashSet::from([2]), HashSet::from([1])]),

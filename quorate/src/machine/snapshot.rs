@@ -27,8 +27,7 @@ pub trait Snapshot {
 
     /// Hashes the state. The default hashes what [`save`](Self::save) writes, so equal states must give equal bytes.
     ///
-    /// The hash of a serde type ignores the order of maps and of `HashSet`s, and fields that are zero, false, empty or
-    /// `None`.
+    /// The hash of a serde type ignores the order of maps and of `HashSet`s.
     ///
     /// # Errors
     /// Any error stops the node.

@@ -129,7 +129,7 @@ pub enum StartError {
     /// The tables are damaged, and nothing can replace them.
     #[error(
         "the tables are damaged: {damage}; this node has no intact snapshot and knows no peer, so restore a backup into a \
-         new data directory"
+         new data directory, or salvage the data (docs/storage.md#salvage)"
     )]
     NoIntactCopy {
         /// A description of the damage.
@@ -260,7 +260,9 @@ pub struct OldClusterError {
 #[non_exhaustive]
 pub enum MembershipError {
     /// The new node runs another engine.
-    #[error("the new node runs {found}, but this cluster runs {expected}; start it with {expected} and a blank store")]
+    #[error(
+        "the new node runs {found}, but this cluster was bootstrapped with {expected}; start it with {expected} and a blank store"
+    )]
     OtherEngine {
         /// The cluster's engine.
         expected: EngineName,

@@ -37,8 +37,12 @@ async fn a_removed_node_says_so(engine: EngineFactory) {
         until(|| !removed.status().engine.membership.contains(node)).await;
         let rejected = RequestError::Rejected(Rejection::Removed { node });
         // The first call may begin before the node knows that its removal is committed.
-        let first = removed.propose(Increment).await.unwrap_err();
-        assert!(first == rejected || first == RequestError::Removed { node }, "{first}");
+        // The leader sends it entries until then, so the call may even succeed.
+        match removed.propose(Increment).await {
+            Ok(count) => assert_eq!(one.propose(Increment).await, Ok(count + 1)),
+            Err(first) => assert!(first == rejected || first == RequestError::Removed { node }, "{first}"),
+        }
+        assert_eq!(removed.propose(Increment).await, Err(rejected.clone()));
         assert_eq!(removed.read(|_| ()).await, Err(rejected.clone()));
         assert_eq!(removed.switch_engine(MULTI_PAXOS).await, Err(rejected.clone()));
         assert!(matches!(removed.remove(NodeId(1)).await, Err(MembershipError::Request(error)) if error == rejected));

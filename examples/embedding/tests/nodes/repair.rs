@@ -96,6 +96,8 @@ async fn the_metrics_cover_the_replica_the_store_and_the_transport(engine: Engin
     let [one, two, three] = cluster.start_three().await;
     add(&one, "a").await;
     until(|| one.metrics().contains("\nquorate_peer_connected{peer=\"2\"} 1\n")).await;
+    // The status is published shortly after the reply.
+    until(|| one.status().applied_index.0 > 0).await;
     let (text, engine) = (one.metrics(), format!("quorate_engine_info{{engine=\"{}\"}}", engine.name()));
     for series in [&engine, "quorate_applied_index", "quorate_log_syncs_total", "quorate_wire_sent_bytes_total"] {
         let value = text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));

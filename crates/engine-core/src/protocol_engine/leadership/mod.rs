@@ -161,6 +161,8 @@ mod tests {
             after(&|it| it.better_leader = Some(voter)),
             Decision::Transfer(TransferReason::Placement, Some(voter))
         );
+        let from_stalled_applier = Decision::Transfer(TransferReason::ApplierStalled, Some(voter));
+        assert_eq!(after(&|it| it.voter_ahead = Some(voter)), from_stalled_applier);
         assert_eq!(after(&|it| it.blocking = Some(Blocking::Confirmed)), Decision::StepDown);
         let from_stalled_disk = Decision::Transfer(TransferReason::DiskStalled(extension), None);
         assert_eq!(after(&|it| it.stalled_disk = Some(StalledDisk::LeftBehind(extension))), from_stalled_disk);
