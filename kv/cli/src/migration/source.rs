@@ -2,6 +2,9 @@
 //!
 //! That API limits a page only by its number of keys. So the limit follows the sizes in the previous page, and a page
 //! that is still too large is cancelled and requested again with a lower limit.
+//!
+//! etcd counts all keys up to the end of the range for each page. With an open end, a copy would take quadratic time. So
+//! a page ends with the keys that share a prefix with its start, and the length of that prefix follows the counts.
 
 use std::collections::BTreeSet;
 
@@ -23,6 +26,8 @@ const PAGE_BYTES: usize = 4 << 20;
 const FIRST_PAGE_KEYS: usize = 8;
 /// The maximum number of keys in a page, which is also the default page size of kubectl.
 const PAGE_KEYS_MAX: usize = 500;
+/// A range is narrowed if it has more keys than this many pages.
+const COUNTED_PAGES_MAX: u64 = 16;
 const CONCURRENT_CALLS_MAX: usize = 64;
 /// The gRPC code for a revision that is compacted or in the future.
 const OUT_OF_RANGE: u32 = 11;
@@ -39,6 +44,8 @@ pub(super) struct Pages<'a> {
     /// The start of the next page, or `None` after the last page.
     start: Option<Bytes>,
     limit: usize,
+    /// The length of the prefix of `start` within which the next page lies.
+    prefix_bytes: usize,
 }
 
 impl<'a> Pages<'a> {
@@ -47,31 +54,37 @@ impl<'a> Pages<'a> {
         let request = RangeRequest { key: ZERO, range_end: ZERO, count_only: true, ..RangeRequest::default() };
         let response: RangeResponse = etcd.call(Method::Range, &request).await.map_err(|error| etcd.failed(error))?;
         let (revision, keys) = (unsigned(response.header.unwrap_or_default().revision), unsigned(response.count));
-        Ok(Pages { etcd, revision, keys, keys_read: 0, start: Some(ZERO), limit: FIRST_PAGE_KEYS })
+        Ok(Pages { etcd, revision, keys, keys_read: 0, start: Some(ZERO), limit: FIRST_PAGE_KEYS, prefix_bytes: 0 })
     }
 
     /// Returns the next items in key order, or `None` once all keys were read.
     pub(super) async fn next_page(&mut self) -> Result<Option<Vec<ScanItem>>, CliError> {
-        let Some(start) = self.start.take() else {
-            if self.keys_read == self.keys {
-                return Ok(None);
+        while let Some(start) = self.start.take() {
+            let end = prefix_end(&start, self.prefix_bytes);
+            let page = self.read(start, end.clone().unwrap_or(ZERO)).await?;
+            self.prefix_bytes = next_prefix_bytes(self.prefix_bytes, &page, self.limit);
+            self.start = next_start(&page, end);
+            let items: Vec<ScanItem> = page.kvs.into_iter().map(item_of).collect();
+            self.keys_read += items.len() as u64;
+            if page.more {
+                self.limit = next_limit(items.len(), items.iter().map(ScanItem::bytes).sum());
             }
-            return Err(CliError::Failed(format!(
-                "{} keys were read, but revision {} has {}; check that all endpoints belong to one cluster",
-                self.keys_read, self.revision, self.keys
-            )));
-        };
-        let RangeResponse { kvs, more, .. } = self.read(start).await?;
-        self.start = kvs.last().filter(|_| more).map(|last| key_after(&last.key));
-        let items: Vec<ScanItem> = kvs.into_iter().map(item_of).collect();
-        self.keys_read += items.len() as u64;
-        self.limit = next_limit(items.len(), items.iter().map(ScanItem::bytes).sum());
-        Ok(Some(items))
+            if !items.is_empty() {
+                return Ok(Some(items));
+            }
+        }
+        if self.keys_read == self.keys {
+            return Ok(None);
+        }
+        Err(CliError::Failed(format!(
+            "{} keys were read, but revision {} has {}; check that all endpoints belong to one cluster",
+            self.keys_read, self.revision, self.keys
+        )))
     }
 
-    async fn read(&mut self, key: Bytes) -> Result<RangeResponse, CliError> {
+    async fn read(&mut self, key: Bytes, range_end: Bytes) -> Result<RangeResponse, CliError> {
         let revision = self.revision.cast_signed();
-        let mut request = RangeRequest { key, range_end: ZERO, revision, ..RangeRequest::default() };
+        let mut request = RangeRequest { key, range_end, revision, ..RangeRequest::default() };
         loop {
             // The cast is exact: the limit is small.
             request.limit = self.limit as i64;
@@ -93,6 +106,29 @@ impl<'a> Pages<'a> {
 /// Returns the limit that follows a page of this size. It at most doubles, because the next values may be larger.
 fn next_limit(keys: usize, bytes: usize) -> usize {
     (PAGE_BYTES * keys / bytes.max(1)).min(2 * keys).clamp(1, PAGE_KEYS_MAX)
+}
+
+/// Returns the end of the keys that share `prefix_bytes` bytes with `key`, or `None` if these are all later keys.
+fn prefix_end(key: &[u8], prefix_bytes: usize) -> Option<Bytes> {
+    let last = key.iter().take(prefix_bytes).rposition(|byte| *byte < u8::MAX)?;
+    Some([&key[..last], &[key[last] + 1]].concat().into())
+}
+
+fn next_start(page: &RangeResponse, end: Option<Bytes>) -> Option<Bytes> {
+    page.kvs.last().filter(|_| page.more).map(|last| key_after(&last.key)).or(end)
+}
+
+/// Narrows a range with many keys to the prefix that a whole page shares, and widens a range with few keys.
+fn next_prefix_bytes(prefix_bytes: usize, page: &RangeResponse, limit: usize) -> usize {
+    match (page.kvs.first(), page.kvs.last()) {
+        (Some(first), Some(last)) if unsigned(page.count) > COUNTED_PAGES_MAX * limit as u64 => {
+            first.key.iter().zip(&last.key).take_while(|(one, other)| one == other).count().max(prefix_bytes + 1)
+        }
+        _ if page.more || 2 * page.kvs.len() >= limit => prefix_bytes,
+        (Some(_), _) => prefix_bytes.saturating_sub(1),
+        // A long prefix may be followed by many empty ranges.
+        (None, _) => prefix_bytes * 3 / 4,
+    }
 }
 
 /// Returns the lowest key that is greater than `key`.
@@ -185,6 +221,41 @@ mod tests {
     fn the_limit_follows_the_sizes_and_grows_slowly() {
         let limits = [(8, 800), (400, 40_000), (100, 10 << 20), (1, 9 << 20), (0, 0)];
         assert_eq!(limits.map(|(keys, bytes)| next_limit(keys, bytes)), [16, PAGE_KEYS_MAX, 40, 1, 1]);
+    }
+
+    /// Pages through sorted keys like [`Pages`]. Returns the number of requests and of the keys that they count.
+    fn cost_of_copy(keys: &[Bytes]) -> (usize, usize) {
+        let (mut start, mut prefix_bytes, mut read, mut cost) = (Some(ZERO), 0, 0, (0, 0));
+        while let Some(from) = start {
+            let end = prefix_end(&from, prefix_bytes);
+            assert_eq!(keys.partition_point(|key| *key < from), read);
+            let count = keys[read..].partition_point(|key| end.as_ref().is_none_or(|end| key < end));
+            let found =
+                keys[read..][..count.min(100)].iter().map(|key| KeyValue { key: key.clone(), ..KeyValue::default() });
+            let page = RangeResponse { kvs: found.collect(), more: count > 100, count: count as i64, header: None };
+            (read, cost) = (read + page.kvs.len(), (cost.0 + 1, cost.1 + count));
+            prefix_bytes = next_prefix_bytes(prefix_bytes, &page, 100);
+            start = next_start(&page, end);
+        }
+        assert_eq!(read, keys.len());
+        cost
+    }
+
+    #[test]
+    fn a_copy_counts_each_key_a_few_times() {
+        let shapes: [fn(u64) -> Vec<u8>; 4] = [
+            |number| format!("/registry/pods/{number}").into(),
+            |number| format!("/{}/a long common part/{number:08}", number % 7).into(),
+            |number| number.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes().into(),
+            |number| (u64::MAX - number).to_be_bytes().into(),
+        ];
+        for shape in shapes {
+            let mut keys: Vec<Bytes> = (0..100_000).map(|number| shape(number).into()).collect();
+            keys.sort();
+            // With an open end, there are 1,000 requests, and each key is counted 500 times.
+            let (requests, counted) = cost_of_copy(&keys);
+            assert!(requests < 3000 && counted < 40 * keys.len(), "{:?}: {requests}, {counted}", keys[0]);
+        }
     }
 
     #[test]
