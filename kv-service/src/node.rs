@@ -54,6 +54,7 @@ pub(crate) async fn run(mut config: NodeConfig) -> Result<(), ServiceError> {
 
 async fn run_on<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
     let hang_ups = kv_cli::stop::hang_ups()?;
+    kv_cli::stop::ignore_other_signals()?;
     let (ports, certificates) = Ports::bind(&config).await?;
     // These tasks are aborted when this function returns.
     let mut background = JoinSet::new();

@@ -56,6 +56,7 @@ impl Schedule<'_> {
         save: impl AsyncFn(PathBuf) -> Result<(), ServiceError>,
     ) -> Result<(), ServiceError> {
         let (mut stop, hang_ups) = (Stop::listen(false)?, hang_ups()?);
+        kv_cli::stop::ignore_other_signals()?;
         let _lock = self.lock()?;
         self.remove_partial_files()?;
         tokio::select! {

@@ -51,7 +51,7 @@ async fn sighup_makes_a_node_read_its_certificates() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sighup_stops_neither_a_node_without_certificates_nor_the_backup_schedule() {
+async fn sighup_and_user_signals_stop_neither_a_node_without_certificates_nor_the_backup_schedule() {
     let cluster = Cluster::start("paxos", 1).await;
     let (directory, log) = (cluster.directory.path().join("backups"), cluster.directory.path().join("schedule-log"));
     let mut command = cluster.kv(&["snapshot", "save", "--every", "100ms"]);
@@ -62,6 +62,11 @@ async fn sighup_stops_neither_a_node_without_certificates_nor_the_backup_schedul
     cluster.logged(1, "received SIGHUP").await;
     let is_reported = || fs::read_to_string(&log).unwrap().contains("received SIGHUP");
     wait_for("the schedule reports the signal", async || is_reported().then_some(())).await;
+    for name in ["USR1", "USR2", "ALRM"] {
+        cluster.signal(1, name);
+        signal(schedule.child.id(), name);
+        cluster.logged(1, &format!("SIG{name}")).await;
+    }
     cluster.http_client(&[1]).put("k", "v").await.unwrap();
     assert!(schedule.line().contains("backup-000002-"));
     assert_eq!(schedule.interrupt(), Some(0));

@@ -111,6 +111,24 @@ pub fn hang_ups() -> Result<Signal, CliError> {
     signal(SignalKind::hangup()).map_err(CliError::io("cannot listen for SIGHUP"))
 }
 
+/// Keeps the signals that other servers use, for example to reopen a log, from killing a process that runs for long. They
+/// are only logged. Must be called within a Tokio runtime.
+///
+/// # Errors
+/// [`CliError::Io`] if a handler cannot be installed.
+pub fn ignore_other_signals() -> Result<(), CliError> {
+    let others = [("SIGUSR1", SignalKind::user_defined1()), ("SIGUSR2", SignalKind::user_defined2())];
+    for (name, kind) in others.into_iter().chain([("SIGALRM", SignalKind::alarm()), ("SIGIO", SignalKind::io())]) {
+        let mut signals = signal(kind).map_err(CliError::io("cannot listen for a signal"))?;
+        tokio::spawn(async move {
+            while signals.recv().await.is_some() {
+                tracing::warn!(signal = name, "signal ignored; send SIGTERM to stop the process");
+            }
+        });
+    }
+    Ok(())
+}
+
 /// Reads from the contents of `/proc/self/status` whether SIGHUP is ignored. It is the lowest bit of the mask.
 fn ignores_hang_up(status: &str) -> Option<bool> {
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"))?;
