@@ -39,10 +39,13 @@ impl Auth {
             _ => Need::CLUSTER_ADMIN,
         };
         let check = |permissions: &Permissions| permissions.check(need);
-        check(&self.permissions_for(principal, &check).await?)?;
+        let permissions = self.permissions_for(principal, &check).await?;
+        check(&permissions)?;
+        // The admin of a prefix must not use up the roles that an admin of the cluster may want to grant.
+        let grants_max = if permissions.check(Need::CLUSTER_ADMIN).is_ok() { GRANTS_MAX } else { GRANTS_MAX / 2 };
         let secrets = self.new_secrets(principal, request).await?;
         // Start the timeout after hashing, which can take longer than the whole timeout on a busy machine.
-        let plan = |state: &AuthState| change_for(request, state, &secrets);
+        let plan = |state: &AuthState| change_for(request, state, &secrets, grants_max);
         let version = self.commit(principal, need, false, timeout, &plan).await?;
         Ok(AuthChangeReply { version, token: secrets.token })
     }
@@ -127,7 +130,12 @@ fn check_lock_out(principal: &Principal, state: &Arc<AuthState>, change: AuthCha
     if has_admin || !is_admin(state) { Ok(()) } else { Err(AuthError::LocksOutAll) }
 }
 
-fn change_for(request: &AuthRequest, state: &AuthState, secrets: &NewSecrets) -> Result<AuthChange, AuthError> {
+fn change_for(
+    request: &AuthRequest,
+    state: &AuthState,
+    secrets: &NewSecrets,
+    grants_max: usize,
+) -> Result<AuthChange, AuthError> {
     match request {
         AuthRequest::Enable {} => Ok(AuthChange::SetEnabled(true)),
         AuthRequest::Disable {} => Ok(AuthChange::SetEnabled(false)),
@@ -141,7 +149,7 @@ fn change_for(request: &AuthRequest, state: &AuthState, secrets: &NewSecrets) ->
             let grants = grants_of(roles, prefix)?;
             user.grants.retain(|grant| !grants.contains(grant));
             user.grants.extend(grants);
-            check_count(user.grants.len(), GRANTS_MAX, "roles of this user")
+            check_count(user.grants.len(), grants_max, "roles of this user")
         }),
         AuthRequest::Revoke { user, roles, prefix } => edit(state, user, |user| {
             let grants = grants_of(roles, prefix)?;

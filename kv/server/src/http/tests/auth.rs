@@ -266,6 +266,20 @@ async fn each_key_of_a_request_needs_its_role() {
 }
 
 #[tokio::test]
+async fn the_admin_of_a_prefix_cannot_use_up_the_roles_of_a_user() {
+    let node = HttpFixture::new();
+    let root = node.enable_auth().await;
+    let ada = root.add("ada", &[("admin", "a/")]).await;
+    root.add("bob", &[]).await;
+    for (admin, numbers) in [(&ada, 0..16), (&root, 16..32)] {
+        for number in numbers {
+            admin.change_role("grant", "bob", "read", &format!("a/{number}")).await.ok();
+        }
+        admin.change_role("grant", "bob", "read", "a/more").await.is_error(409, ErrorCode::AuthConflict);
+    }
+}
+
+#[tokio::test]
 async fn a_changed_password_or_token_fails_although_it_was_remembered() {
     let node = HttpFixture::new();
     let root = node.enable_auth().await;
