@@ -13,14 +13,17 @@ use std::ops::ControlFlow;
 use kv_api::{Change, KeyRange};
 
 use super::history::{ChangeRef, History, Record};
+use super::skip::{Skipped, Skipper};
 use crate::state::history::change_log::Segment;
 use crate::state::scan::{ScanLimits, charge_bytes};
 use crate::state::store::{ReadError, Store};
 use crate::tables::record::change_bytes;
 
-/// The maximum number of changes read from memory at a time, rounded up to a whole revision. The state machine waits
-/// meanwhile.
+/// The maximum number of changes that a page visits in memory, rounded up to a whole revision. The state machine waits
+/// meanwhile. Skipped changes count with their work.
 const RECENT_CHANGES_MAX: usize = 4096;
+/// The number of changes that are visited at a time before the first revision of a page, and after its limit.
+const STEP_CHANGES: u64 = 32;
 
 /// A position in the changes of a range: before the first change that was not read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -84,15 +87,22 @@ pub(crate) fn read(
         return Ok(Changes::Compacted { first_revision: state.revision_from(0) });
     };
     drop(state);
-    // Only segments have a byte offset, so the walk begins at the start of the segment. If the tables hold only
-    // changes before `from`, a second walk continues in memory.
+    // Only segments have a byte offset, so the walk begins at the start of the segment.
     let (history, mut numbers) = (History { store, may_block: true }, segment.number..end);
     let mut page = PageBuilder::new(range, from, limits, segment);
-    while page.reached.is_none() && page.stop.is_none() && !numbers.is_empty() {
-        history.walk(&mut numbers, |number, change| {
+    let mut skipper = Skipper::new(&history, range);
+    while page.stop.is_none() && !numbers.is_empty() {
+        let (skipped, visit_end) = match page.reached.filter(|_| page.recent_changes < RECENT_CHANGES_MAX) {
+            Some(reached) => skipper.skip(&mut numbers, reached)?,
+            None => (None, numbers.end.min(numbers.start + STEP_CHANGES)),
+        };
+        skipped.into_iter().for_each(|skipped| page.skip(skipped));
+        let mut visited = numbers.start..visit_end;
+        history.walk(&mut visited, |number, change| {
             page.stop = page.offer(number, change).break_value();
             if page.stop.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
+        numbers.start = visited.start;
     }
     page.finish(store, current)
 }
@@ -139,6 +149,15 @@ impl<'a> PageBuilder<'a> {
             recent_changes: 0,
             stop: None,
         }
+    }
+
+    fn skip(&mut self, Skipped { last_revision, bytes, work }: Skipped) {
+        if last_revision != self.next.revision {
+            self.next = last_revision.into();
+        }
+        self.reached = Some(last_revision);
+        self.log_bytes += bytes;
+        self.recent_changes += work;
     }
 
     /// Adds the next change if it is in the range, or breaks if the page ends before it.

@@ -5,11 +5,13 @@ use kv_api::{Item, Quantity};
 
 use super::OpError;
 use super::history::{History, Record};
+use super::skip::Skipper;
 use crate::state::scan::charge_bytes;
 use crate::state::store::ReadError;
 
 /// A page ends with the revision in which it has scanned this many changes, inside or outside its range.
 const PAGE_CHANGES: usize = 4096;
+const LAST_STEP_CHANGES: u64 = 32;
 /// The maximum size of the events of one revision. The previous items of a range delete may be the whole store.
 const REVISION_BYTES_MAX: usize = 256 << 20;
 
@@ -29,11 +31,26 @@ pub(crate) fn read(history: &History<'_>, query: &EventQuery, compacted: u64) ->
     let mut numbers = history.seek(revision)?..end;
     // `earlier` counts the events before `revision`.
     let (mut earlier, mut bytes, mut passed) = (0, 0, 0);
+    let mut skipper = Skipper::new(history, &query.keys);
     'page: while !numbers.is_empty() {
         if !history.may_block && passed > 2 * PAGE_CHANGES {
             return Err(ReadError::Removed.into());
         }
-        for (next, record) in history.next_chunk(&mut numbers, &query.keys)? {
+        // A page that has done its work only looks for the end of its revision.
+        let (skipped, visit_end) = match passed < PAGE_CHANGES {
+            true => skipper.skip(&mut numbers, revision)?,
+            false => (None, numbers.end.min(numbers.start + LAST_STEP_CHANGES)),
+        };
+        if let Some(skipped) = skipped {
+            passed += skipped.work;
+            if skipped.last_revision != revision {
+                (revision, earlier) = (skipped.last_revision, events.len());
+            }
+        }
+        let mut visited = numbers.start..visit_end;
+        let chunk = history.next_chunk(&mut visited, &query.keys)?;
+        numbers.start = visited.start;
+        for (next, record) in chunk {
             if next != revision {
                 // After a gap, the next page reports the missing revisions as compacted.
                 if next > revision + 1 || passed >= PAGE_CHANGES {

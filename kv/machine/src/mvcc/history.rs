@@ -165,7 +165,7 @@ impl History<'_> {
     ) -> Result<(), ReadError> {
         let state = self.state()?;
         let recent_from = state.recent_from();
-        if numbers.start < recent_from {
+        if numbers.start < recent_from.min(numbers.end) {
             drop(state);
             let end = numbers.end.min(recent_from);
             return self.walk_table(numbers, end, visit);
@@ -188,6 +188,14 @@ impl History<'_> {
         mut visit: impl FnMut(u64, ChangeRef<'_>) -> ControlFlow<()>,
     ) -> Result<(), ReadError> {
         let mut flow = ControlFlow::Continue(());
+        if end == numbers.start + 1 {
+            // A lookup is cheaper than a scan, which may also read the next block.
+            let number = numbers.start;
+            let last = self.tables().map(|_| self.store.blocks.read().find(number))?.unwrap_or(number);
+            flow = self.store.read_change(last, number, |change| visit(number, ChangeRef::Stored(change)))?;
+            numbers.start += u64::from(flow.is_continue());
+            return Ok(());
+        }
         scan_changes(self.tables()?, numbers.start..end, |number, change| {
             if number != numbers.start {
                 return ControlFlow::Break(());

@@ -19,6 +19,7 @@ pub(crate) mod lazy_item;
 pub(crate) mod ordered;
 pub(crate) mod overlay;
 pub(crate) mod selection;
+mod skip;
 pub(crate) mod view;
 
 /// Commands and replies.

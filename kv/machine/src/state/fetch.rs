@@ -108,7 +108,7 @@ impl Store {
         &self,
         last: u64,
         number: u64,
-        read: impl Fn(StoredChange<'_>) -> R,
+        mut read: impl FnMut(StoredChange<'_>) -> R,
     ) -> Result<R, ReadError> {
         let stored = self.tables.get(CHANGES, &last.to_be_bytes()).map_err(KvError::Tables)?;
         if let Some(stored) = &stored

@@ -8,3 +8,4 @@ pub(crate) mod deletions;
 pub(crate) mod flush;
 pub(crate) mod purge;
 pub(crate) mod retention;
+pub(crate) mod sorted_keys;

@@ -10,7 +10,7 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use consensus_api::Tables;
@@ -18,6 +18,8 @@ use kv_api::{Item, KeyRange, KvLimits};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::history::blocks::Blocks;
+use super::history::sorted_keys::SortedKeys;
+use super::index::Index;
 use super::scan::{Located, Page, PageBuilder, ScanLimits};
 use super::summary::Summary;
 use super::value_cache::ValueCache;
@@ -34,6 +36,9 @@ pub(crate) struct Store {
     pub(crate) blocks: RwLock<Blocks>,
     pub(crate) writes: WriteQueue,
     pub(crate) values: ValueCache,
+    pub(crate) sorted_keys: SortedKeys,
+    /// Whether a reload has failed, and has left the state without its keys.
+    lacks_index: AtomicBool,
     /// The summary from before the long write in progress, if any. No long write can begin while a reader holds this
     /// lock.
     before_long_write: RwLock<Option<Summary<'static>>>,
@@ -75,6 +80,8 @@ impl Store {
             blocks: RwLock::new(blocks),
             writes: WriteQueue::default(),
             values: ValueCache::default(),
+            sorted_keys: SortedKeys::default(),
+            lacks_index: AtomicBool::new(false),
             before_long_write: RwLock::new(None),
             wants_purge: AtomicBool::new(false),
             wants_purge_of_compacted: AtomicBool::new(false),
@@ -85,16 +92,21 @@ impl Store {
     }
 
     /// Rebuilds the state after the tables have been replaced. The table writer must be idle.
+    ///
+    /// The old index is freed first, because the memory limit allows for only one index. So reads wait for the new index.
     pub(crate) fn reload(&self) -> Result<(), KvError> {
-        let (mut state, blocks) = State::load(&*self.tables, &read_progress(&*self.tables)?, &|_| ())?;
-        state.change_log.limit(self.read().change_log.bytes_max());
-        state.change_log.set_retention(self.read().change_log.retention());
-        // Replace the directory first: with the new state, a reader takes a change without a block for damage.
-        let old_blocks = std::mem::replace(&mut *self.blocks.write(), blocks);
-        let old = std::mem::replace(&mut *self.write(), state);
-        // Drop the old state outside the lock, because it may take long.
-        drop((old, old_blocks));
-        Ok(())
+        let progress = read_progress(&*self.tables)?;
+        let reloaded = self.write_long(|old| {
+            old.items = Index::default();
+            let loaded = State::load(&*self.tables, &progress, &|_| ());
+            let (mut state, blocks) = loaded.inspect_err(|_| self.lacks_index.store(true, Ordering::Release))?;
+            state.change_log.limit(old.change_log.bytes_max());
+            state.change_log.set_retention(old.change_log.retention());
+            (*old, *self.blocks.write()) = (state, blocks);
+            Ok(())
+        });
+        self.sorted_keys.clear();
+        reloaded
     }
 
     /// Locks the state for reading. Drop the guard before calling any other method of the store: a waiting writer
@@ -123,7 +135,7 @@ impl Store {
     /// Locks the state for reading, or returns `None` during a long write.
     pub(crate) fn try_read(&self) -> Option<RwLockReadGuard<'_, State>> {
         let before = self.before_long_write.read();
-        before.is_none().then(|| self.read())
+        (before.is_none() && !self.lacks_index.load(Ordering::Acquire)).then(|| self.read())
     }
 
     /// Reads the revision, the sizes and the users. During a long write, reads their values from before the write.
@@ -184,6 +196,7 @@ impl Store {
     pub(crate) fn repeat_if_removed<R>(&self, mut read: impl FnMut() -> Result<R, ReadError>) -> Result<R, KvError> {
         const READS_MAX: usize = 4;
         let mut attempt = || match read() {
+            _ if self.lacks_index.load(Ordering::Acquire) => Err(KvError::BeingReplaced),
             Ok(found) => Ok(Some(found)),
             Err(ReadError::Removed) => Ok(None),
             Err(ReadError::Failed(error)) => Err(error),

@@ -94,8 +94,7 @@ fn pages_continue_from_the_tables_into_memory() {
     for _ in &all {
         kv.put("k", &value);
     }
-    let stored = Changes::Page { changes: all[1..3].to_vec(), next: 4.into(), more: true, log_bytes: 0 };
-    assert_eq!(read(&kv, "", 2, ALL), stored);
+    assert_eq!(read(&kv, "", 2, ALL), page(all[1..].to_vec(), 6));
     assert_eq!(read(&kv, "", 4, ALL), page(all[3..].to_vec(), 6));
 }
 
@@ -105,9 +104,13 @@ fn a_page_from_memory_scans_a_bounded_number_of_changes_and_ends_between_revisio
     let mut kv = TestKv::with_memory((usize::MAX, usize::MAX));
     let hundred_puts = unconditional((0..100).map(|key| Operation::put(data(&key.to_string()), "v")).collect());
     kv.run_batch(vec![hundred_puts.into(); 50]);
-    let first = Changes::Page { changes: Vec::new(), next: 42.into(), more: true, log_bytes: 0 };
-    assert_eq!(read(&kv, "quiet", 1, ALL), first);
-    assert_eq!(read(&kv, "quiet", 42, ALL), page(Vec::new(), 51));
+    let end = |from: u64| match read(&kv, "1", from, ALL) {
+        Changes::Page { next, more, .. } => (next, more),
+        other => panic!("{other:?}"),
+    };
+    assert_eq!([end(1), end(42)], [(42.into(), true), (51.into(), false)]);
+    // The changes of other keys are skipped in parts, and the lock is released between the parts.
+    assert_eq!(read(&kv, "quiet", 1, ALL), page(Vec::new(), 51));
 }
 
 #[test]

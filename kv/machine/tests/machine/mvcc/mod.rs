@@ -2,6 +2,7 @@
 
 mod compacted;
 mod history;
+mod lagging_watches;
 mod limits;
 mod lists;
 mod model;

@@ -1,0 +1,90 @@
+//! Lets a watch skip the changes of other keys, with the [sorted keys](crate::state::history::sorted_keys) of the change log.
+
+use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
+
+use kv_api::KeyRange;
+
+use super::history::History;
+use crate::state::history::sorted_keys::{PART_CHANGES, Part};
+use crate::state::store::ReadError;
+
+/// If more than one in this many changes of a part are wanted, reading all changes in order is cheaper.
+const CHANGES_PER_WANTED_MIN: usize = 16;
+/// Skipping this many changes counts as much work as visiting one.
+const SKIPPED_PER_VISIT: u64 = 16;
+
+/// Changes of other keys, which a watch has skipped.
+pub(super) struct Skipped {
+    pub(super) last_revision: u64,
+    pub(super) bytes: u64,
+    /// The work, as a number of visited changes.
+    pub(super) work: usize,
+}
+
+/// One page's way through the change log.
+pub(super) struct Skipper<'a> {
+    history: &'a History<'a>,
+    keys: &'a KeyRange,
+    /// The current part, and the sorted numbers of its wanted changes unless they are too many.
+    part: Option<(Arc<Part>, Option<Vec<u64>>)>,
+}
+
+impl<'a> Skipper<'a> {
+    pub(super) fn new(history: &'a History<'a>, keys: &'a KeyRange) -> Skipper<'a> {
+        Skipper { history, keys, part: None }
+    }
+
+    /// Advances `numbers` over changes of other keys that follow `revision` without a gap. Also returns the number before
+    /// which the caller must visit every change, before it calls this method again.
+    pub(super) fn skip(
+        &mut self,
+        numbers: &mut Range<u64>,
+        revision: u64,
+    ) -> Result<(Option<Skipped>, u64), ReadError> {
+        let part_end = (numbers.start + 1).next_multiple_of(PART_CHANGES);
+        if self.part.as_ref().is_none_or(|(part, _)| !part.numbers().contains(&numbers.start)) {
+            // A watch that is nearly up to date reads from memory.
+            let is_worthwhile = numbers.end - numbers.start >= PART_CHANGES && *self.keys != KeyRange::default();
+            if !self.history.may_block || !is_worthwhile {
+                return Ok((None, numbers.end));
+            }
+            self.enter_part(numbers.start, part_end)?;
+        }
+        let Some((part, Some(wanted))) = &self.part else { return Ok((None, part_end)) };
+        let next = wanted.get(wanted.partition_point(|number| *number < numbers.start)).copied();
+        let (others, visit_end) = (numbers.start..next.unwrap_or(part_end), next.map_or(part_end, |next| next + 1));
+        if others.is_empty() {
+            return Ok((None, visit_end));
+        }
+        let (first_revision, last_revision, bytes) = part.extent(others.clone());
+        if first_revision > revision + 1 {
+            return Ok((None, part_end));
+        }
+        numbers.start = others.end;
+        // The cast is exact: a count within a part.
+        let work = (others.end - others.start).div_ceil(SKIPPED_PER_VISIT) as usize;
+        Ok((Some(Skipped { last_revision, bytes, work }), visit_end))
+    }
+
+    fn enter_part(&mut self, number: u64, end: u64) -> Result<(), ReadError> {
+        let log_start = self.history.state()?.change_log.start().number;
+        let first = (end - PART_CHANGES).max(log_start).min(number);
+        let part = self.history.store.sorted_keys.get_or_read(number, first, |part| {
+            let mut rest = first..end;
+            while !rest.is_empty() {
+                self.history.walk(&mut rest, |_, change| {
+                    part.push(change.revision(), change.key(), change.value_bytes());
+                    ControlFlow::Continue(())
+                })?;
+            }
+            Ok::<_, ReadError>(())
+        })?;
+        let wanted = part.numbers_in(self.keys);
+        let is_sparse = wanted.len() * CHANGES_PER_WANTED_MIN <= PART_CHANGES as usize && !part.has_gap();
+        let mut wanted = is_sparse.then(|| Vec::from_iter(wanted));
+        wanted.iter_mut().for_each(|numbers| numbers.sort_unstable());
+        self.part = Some((part, wanted));
+        Ok(())
+    }
+}
