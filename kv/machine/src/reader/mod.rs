@@ -127,6 +127,12 @@ impl KvReader {
         self.store.is_space_low.store(is_low, Ordering::Relaxed);
     }
 
+    /// Returns the size of the items and of the history that is not compacted, or `None` during a long write. A change
+    /// that is still the current item of its key counts twice.
+    pub fn needed_bytes(&self) -> Option<u64> {
+        self.store.try_read().map(|state| state.items_bytes + state.uncompacted_bytes())
+    }
+
     /// Returns an upper estimate of the bytes that a purge writes before a compaction of the store frees any. A purge
     /// rewrites each block of changes that holds both needed and replaced values.
     pub fn purge_bytes(&self) -> u64 {

@@ -95,6 +95,13 @@ impl IndexedItem {
         Item { value, version, create_revision, mod_revision, session: self.owner().map(Owner::to_stored) }
     }
 
+    /// Returns the memory that the item's session or lease uses for its copy of the key.
+    fn owned_bytes(&self, key: &[u8]) -> usize {
+        /// A slot in a tree whose nodes are about half full, and the allocator's overhead.
+        const COPY_BYTES: usize = 80;
+        self.owner.map_or(0, |_| COPY_BYTES + key.len() + key.len() / 4)
+    }
+
     fn replaced(&self, key: &[u8]) -> Replaced {
         Replaced { number: self.number, footprint: Footprint::of(key, self.value_bytes()) }
     }
@@ -125,6 +132,8 @@ pub(crate) struct State {
     items_hash: u64,
     /// The size of the current items, as measured by [`change_bytes`].
     pub(crate) items_bytes: u64,
+    /// The memory that sessions and leases use for the copies of their keys.
+    owned_bytes: usize,
     /// All changes from [`State::recent_from`] on.
     recent: Recent,
     /// The progress record in the tables.
@@ -169,6 +178,7 @@ impl State {
             deletions: Deletions::starting_at(start.number),
             items_hash: 0,
             items_bytes: 0,
+            owned_bytes: 0,
             recent: Recent::starting_at(progress.changes + 1),
             written: *progress,
             blocks: BlocksUsage::default(),
@@ -268,6 +278,12 @@ impl State {
         HistoryUsage { memory_bytes: usage.memory_bytes + self.deletions.memory_bytes() as u64, ..usage }
     }
 
+    /// Returns the size of the changes from the last compaction on, in whole segments.
+    pub(crate) fn uncompacted_bytes(&self) -> u64 {
+        let first = self.compacted().and_then(|revision| self.change_log.segment_of(revision));
+        self.change_log.end_bytes() - first.unwrap_or(self.change_log.start()).bytes_before
+    }
+
     /// Records that the next change deletes this key.
     fn record_deletion(&mut self, key: &[u8]) {
         let number = self.change_log.next_number();
@@ -284,6 +300,7 @@ impl State {
     fn add_to_totals(&mut self, key: &[u8], indexed: &IndexedItem) {
         self.items_hash = self.items_hash.wrapping_add(indexed.hash);
         self.items_bytes += change_bytes(key, indexed.value_bytes()) as u64;
+        self.owned_bytes += indexed.owned_bytes(key);
     }
 
     fn replace(&mut self, key: &[u8], indexed: Option<IndexedItem>) -> Option<Replaced> {
@@ -296,6 +313,7 @@ impl State {
         }?;
         self.items_hash = self.items_hash.wrapping_sub(before.hash);
         self.items_bytes -= change_bytes(key, before.value_bytes()) as u64;
+        self.owned_bytes -= before.owned_bytes(key);
         Some(before.replaced(key))
     }
 
@@ -366,9 +384,9 @@ impl State {
         self.written
     }
 
-    /// Returns the approximate memory use of the key index and of the directory of blocks.
+    /// Returns the approximate memory use of the key index, of the owners' keys, and of the directory of blocks.
     pub(crate) fn index_bytes(&self) -> usize {
-        self.items.memory_bytes() + self.blocks.memory_bytes
+        self.items.memory_bytes() + self.owned_bytes + self.blocks.memory_bytes
     }
 
     pub(crate) fn key_count(&self) -> usize {

@@ -207,3 +207,15 @@ fn a_full_lease_expires_atomically_and_defers_other_leases_to_the_next_entry() {
     assert_eq!((kv.reader().key_count(), kv.machine.revision()), (0, revision + 1));
     assert!(run_at(&mut kv, 9_000, [revoke(2)]).is_empty());
 }
+
+#[test]
+fn the_copies_of_keys_that_a_lease_keeps_count_as_index_memory() {
+    let (mut kv, keys) = (TestKv::new(), || (0..100).map(|number| format!("{number:1000}")));
+    keys().for_each(|key| drop(kv.put(&key, "v")));
+    let unleased_bytes = kv.reader().index_bytes();
+    run_at(&mut kv, 1, [grant(1, 60), attach(1, keys())]);
+    let mut kv = kv.restart();
+    assert!(kv.reader().index_bytes() > unleased_bytes + 100 * 1000);
+    keys().for_each(|key| drop(kv.put(&key, "v")));
+    assert!(kv.reader().index_bytes() < unleased_bytes + 100 * 300);
+}
