@@ -21,6 +21,10 @@ const DELETED_BYTES_BASE: u64 = 64 << 20;
 const FILES_PER_COLLECTED_FILE: u64 = 4;
 /// The maximum number of value files in one step. The table is not compacted otherwise meanwhile, and a shutdown waits.
 const COLLECTED_FILES_MAX: u64 = 32;
+/// Each flush adds a value file, however small. Beyond this many files, plus one for each [`BYTES_PER_FILE_MIN`], all files
+/// of a table are merged. So a merge writes at most that many bytes for each file that it removes.
+const FILES_BASE: u64 = 16;
+const BYTES_PER_FILE_MIN: u64 = 1 << 20;
 const UNBOUNDED: Option<&[u8]> = None;
 
 impl Generation {
@@ -57,8 +61,13 @@ impl Generation {
         let (base_bytes, mut has_rewritten) = (DELETED_BYTES_BASE.min(free_bytes / 4), false);
         for family in self.families() {
             let (bytes, deleted_bytes) = self.value_bytes(family)?;
-            if deleted_bytes > base_bytes + bytes.saturating_sub(deleted_bytes) / 2 {
-                let wanted = self.property(family, "rocksdb.num-blob-files")?.div_ceil(FILES_PER_COLLECTED_FILE);
+            let files = self.property(family, "rocksdb.num-blob-files")?;
+            let sorted_bytes = self.property(family, "rocksdb.live-sst-files-size")?;
+            if files > FILES_BASE + bytes / BYTES_PER_FILE_MIN && bytes + sorted_bytes <= free_bytes {
+                self.rewrite_oldest_values(family, files)?;
+                has_rewritten = true;
+            } else if deleted_bytes > base_bytes + bytes.saturating_sub(deleted_bytes) / 2 {
+                let wanted = files.div_ceil(FILES_PER_COLLECTED_FILE);
                 let count = wanted.min(COLLECTED_FILES_MAX).min(self.fitting_files(family, free_bytes)?);
                 if count > 0 {
                     self.rewrite_oldest_values(family, count)?;

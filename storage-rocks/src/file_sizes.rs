@@ -34,6 +34,10 @@ impl FileSizes {
         sizes
     }
 
+    pub(crate) fn bytes(self) -> u64 {
+        self.sorted_bytes + self.value_bytes
+    }
+
     /// Returns the maximum number of bytes that one compaction writes if it does not rewrite value files.
     pub(crate) fn compaction_bytes(self) -> u64 {
         self.sorted_bytes.min(COMPACTION_BYTES_MAX)

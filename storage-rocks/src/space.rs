@@ -20,6 +20,8 @@ pub struct DiskSpace {
     /// The space that must stay available: the margin, one compaction of each database, and the unallocated part of the
     /// reserve.
     pub required_bytes: u64,
+    /// The size of the files of the tables, including deleted data.
+    pub tables_bytes: u64,
 }
 
 impl RocksStore {
@@ -46,6 +48,7 @@ impl RocksStore {
             available_bytes: disk.available_bytes,
             margin_bytes,
             required_bytes: margin_bytes + missing_bytes + tables.compaction_bytes() + log.compaction_bytes(),
+            tables_bytes: tables.bytes(),
         })
     }
 
@@ -68,7 +71,7 @@ impl RocksStore {
 
     /// Rewrites the oldest quarter of a table's value files if its deleted values exceed their budget: half the size of
     /// its other values, plus 64 MiB or a quarter of `free_bytes` if that is less. Rewrites at most 32 files, and only as
-    /// many as fit into `free_bytes`. Returns whether it has rewritten any file, in which case another call may free more.
+    /// many as fit into `free_bytes`. Also merges a table's value files if they are many and small. Returns whether it has rewritten any file, in which case another call may free more.
     ///
     /// # Errors
     /// Fails if RocksDB reports an error.

@@ -76,9 +76,9 @@ impl Disk for RocksDisk {
     }
 
     fn check_space(&self) -> Result<DiskSpace, BoxError> {
-        let storage_rocks::DiskSpace { size_bytes, available_bytes, margin_bytes, required_bytes } =
+        let storage_rocks::DiskSpace { size_bytes, available_bytes, margin_bytes, required_bytes, tables_bytes } =
             self.0.check_space()?;
-        Ok(DiskSpace { size_bytes, available_bytes, margin_bytes, required_bytes })
+        Ok(DiskSpace { size_bytes, available_bytes, margin_bytes, required_bytes, tables_bytes })
     }
 
     fn allocate_reserve(&self) -> Result<(), BoxError> {

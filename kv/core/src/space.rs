@@ -12,6 +12,7 @@
 
 mod defragment;
 mod disk;
+mod idle;
 mod reclaim;
 
 use std::sync::Arc;
@@ -259,7 +260,7 @@ mod tests {
 
     fn disk(size_mb: u64, available_mb: u64) -> DiskSpace {
         let (size_bytes, available_bytes) = (size_mb << 20, available_mb << 20);
-        DiskSpace { size_bytes, available_bytes, margin_bytes: 96 << 20, required_bytes: 100 << 20 }
+        DiskSpace { size_bytes, available_bytes, margin_bytes: 96 << 20, required_bytes: 100 << 20, tables_bytes: 0 }
     }
 
     #[test]

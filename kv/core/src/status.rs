@@ -57,6 +57,11 @@ impl Status {
         node == self.backend.node() || self.backend.peers.is_connected(node)
     }
 
+    /// Returns the size of the tables' files at the last measurement, or zero for a store in memory.
+    pub fn tables_bytes(&self) -> u64 {
+        self.space.space().disk.tables_bytes
+    }
+
     /// Returns the space that the replicated state uses.
     pub fn usage(&self) -> Usage {
         self.space.usage()

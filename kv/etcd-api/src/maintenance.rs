@@ -82,12 +82,14 @@ impl Maintenance for MaintenanceService {
         let no_leader = node.leader.is_none().then(|| Error::NoLeader.to_string());
         let no_space = status.check_space().is_err().then(|| format!("memberID:{} alarm:NOSPACE ", node.member_id));
         // As in etcd, the size is never zero, because clients divide by it.
-        let db_size = signed(status.usage().items_bytes.max(1));
+        // New items are only in memory for a while, and a store in memory has no files.
+        let in_use_bytes = status.usage().items_bytes.max(1);
+        let db_size = signed(in_use_bytes.max(status.tables_bytes()));
         Ok(Response::new(StatusResponse {
             header: self.header(),
             version: ETCD_VERSION.to_owned(),
             db_size,
-            db_size_in_use: db_size,
+            db_size_in_use: signed(in_use_bytes),
             leader: node.leader.unwrap_or(0),
             raft_index: replica.engine.commit_index.0,
             raft_term: node.term,

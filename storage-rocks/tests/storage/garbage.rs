@@ -47,3 +47,16 @@ fn value_files_are_rewritten_only_while_their_deleted_values_exceed_the_budget()
     assert!(files_mb <= 64 + live_mb * 3 / 2 + 1, "{files_mb} MiB");
     assert_eq!(store.tables().get(DATA, &2_u64.to_be_bytes()).unwrap(), Some(value));
 }
+
+#[test]
+fn the_number_of_value_files_follows_the_size_and_not_the_flushes() {
+    let disk = Disk::default();
+    let store = disk.open_store().unwrap();
+    for number in 1..=100 {
+        crate::table_damage::write_values(&store, [number]);
+        store.collect_garbage(u64::MAX).unwrap();
+    }
+    let files = files_of(&disk.path().join("tables"), "blob").len();
+    assert!(files <= 20, "{files} files");
+    assert!(store.tables().get(DATA, b"value 00001").unwrap().is_some());
+}

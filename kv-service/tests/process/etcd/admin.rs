@@ -143,6 +143,29 @@ async fn a_backup_after_a_compaction_and_a_defragmentation_lacks_the_deleted_val
     assert_eq!(node.get("k0").await.unwrap().unwrap().value.len(), padding.len());
 }
 
+async fn an_idle_node_frees_the_space_of_compacted_values(engine: &'static str) {
+    let cluster = Cluster::start_with_etcd(engine, 1, &PATIENT).await;
+    let (node, mut random) = (cluster.etcd(1), consensus_api::SeededRandom::new(1));
+    let value: String = (0..1 << 20).map(|_| char::from(b'!' + random.below(90) as u8)).collect();
+    for number in 0..32 {
+        node.put(&format!("k{number}"), &value).await.unwrap();
+    }
+    let size = |name: &str| status(node)[name].as_str().unwrap().parse::<u64>().unwrap();
+    let backup_bytes = |name: &str| {
+        let file = cluster.directory.path().join(name);
+        run(cluster.kv(&["snapshot", "save"]).arg(&file)).ok();
+        file.metadata().unwrap().len()
+    };
+    let before = backup_bytes("before");
+    let deleted = node.call("/v3/kv/deleterange", &json!({"key": base64("k"), "range_end": base64("l")}));
+    wait_for("the sizes differ", async || (size("dbSize") > before / 2 && size("dbSizeInUse") < 100).then_some(()))
+        .await;
+    node.call("/v3/kv/compaction", &json!({"revision": deleted["header"]["revision"]}));
+    cluster.logged(1, "garbage freed").await;
+    assert!(backup_bytes("after") < before / 100);
+    wait_for("the size falls", async || (size("dbSize") < before / 100).then_some(())).await;
+}
+
 async fn without_space_there_is_an_alarm_and_only_growth_is_rejected(engine: &'static str) {
     let cluster = Cluster::start_with_etcd(engine, 1, &[PATIENT[1], "--quota-mb=1"]).await;
     let node = cluster.etcd(1);
@@ -223,6 +246,7 @@ async fn a_node_without_the_flag_withdraws_its_url_and_serves_stale_reads_withou
 
 with_each_engine!(
     a_backup_after_a_compaction_and_a_defragmentation_lacks_the_deleted_values,
+    an_idle_node_frees_the_space_of_compacted_values,
     a_node_without_the_flag_withdraws_its_url_and_serves_stale_reads_without_a_quorum;
     except_quepaxa: [
         invalid_administration_gets_the_errors_of_etcd,

@@ -13,6 +13,8 @@ pub struct DiskSpace {
     pub margin_bytes: u64,
     /// The space that must stay available, in bytes. It includes the margin, and does not depend on the disk's size.
     pub required_bytes: u64,
+    /// The size of the files of the tables, including deleted data, in bytes.
+    pub tables_bytes: u64,
 }
 
 /// Manages the disk space of a store.

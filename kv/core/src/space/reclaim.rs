@@ -1,5 +1,5 @@
 //! Reclaims disk space. A deleted value stays in the log, the change log, the snapshots and the tables' files until
-//! later writes displace it, but a full disk accepts no such writes.
+//! later writes displace it, but a full disk accepts no such writes, and an [idle](super::idle) node gets none.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,6 +9,7 @@ use consensus_api::{EngineStatus, LogIndex, NodeId, ReadMode, ReplicatedLog};
 use tokio::time::{Instant, sleep};
 
 use super::defragment::Request;
+use super::idle::{IdleSchedule, Sizes};
 use super::{Disk, DiskSpace, SpaceMonitor, Warning, on_disk};
 use crate::backend::Backend;
 use crate::error::BoxError;
@@ -60,6 +61,7 @@ pub(super) async fn run(monitor: &SpaceMonitor, disk: &Arc<dyn Disk>) {
     let mut measurements = monitor.latest.subscribe();
     let (mut no_reserve, mut failure) = (Warning::default(), Warning::default());
     let (mut trimmed_at_bytes, mut schedule, mut lagging) = (0, Schedule::default(), Lagging::new());
+    let mut idle = IdleSchedule::default();
     let mut requests = monitor.defragmenter.requests().await;
     loop {
         tokio::select! {
@@ -75,10 +77,16 @@ pub(super) async fn run(monitor: &SpaceMonitor, disk: &Arc<dyn Disk>) {
         let space = *measurements.borrow();
         let (began, items_bytes) = (Instant::now(), monitor.backend.kv.items_bytes());
         let (logged_bytes, margin_bytes) = (disk.logged_bytes(), space.disk.margin_bytes);
+        let (kv, tables_bytes) = (&monitor.backend.kv, space.disk.tables_bytes);
+        let sizes = |needed_bytes| Sizes { logged_bytes, tables_bytes, needed_bytes, compacted: kv.compacted() };
         let outcome = if schedule.is_due(space.is_disk_full, items_bytes) {
             compact(monitor, disk, &mut lagging).await.inspect(|()| schedule.compacted(items_bytes, began.elapsed()))
         } else if space.free_bytes() < margin_bytes && logged_bytes - trimmed_at_bytes > margin_bytes / 8 {
             trim_log(&*monitor.backend.log, disk, &mut lagging).await
+        } else if let Some(sizes) = kv.needed_bytes().map(sizes).filter(|sizes| !space.is_low() && idle.is_due(*sizes))
+        {
+            idle.attempted(sizes);
+            free_garbage(&monitor.backend, disk, &mut lagging).await
         } else {
             // Snapshots keep the old files for a while, so the steps add up. Together they must not make the space low.
             let collected = on_disk(disk, move |disk| disk.collect_garbage(space.spare_bytes() / 2)).await;
@@ -154,6 +162,14 @@ async fn defragment(backend: &Backend, disk: &Arc<dyn Disk>, request: Request) {
         // The client may have gone.
         let _ = request.send(compact_all(backend, disk).await);
     }
+}
+
+/// Frees what a defragmentation frees, and the log too, whose entries hold the deleted values as well.
+async fn free_garbage(backend: &Backend, disk: &Arc<dyn Disk>, lagging: &mut Lagging) -> Result<(), BoxError> {
+    compact_all(backend, disk).await?;
+    trim_log(&*backend.log, disk, lagging).await?;
+    tracing::info!("garbage freed");
+    Ok(())
 }
 
 async fn compact_all(backend: &Backend, disk: &Arc<dyn Disk>) -> Result<(), BoxError> {
