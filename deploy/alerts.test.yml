@@ -160,6 +160,14 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'quorate_failed_snapshots_total{instance="bad"}', values: 0+1x40}
+      - {series: 'quorate_failed_snapshots_total{instance="good"}', values: 1+0x40}
+    promql_expr_test:
+      - <<: *firing
+        exp_samples: [{labels: '{alertname="QuorateSnapshotsFail",instance="bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
       - {series: 'process_open_fds{instance="bad"}', values: 900+0x40}
       - {series: 'process_max_fds{instance="bad"}', values: 1024+0x40}
       - {series: 'quorate_node_info{instance="bad"}', values: 1+0x40}

@@ -136,6 +136,14 @@ groups:
           summary: "{{ $labels.instance }} has found damaged data on its disk"
           description: The node has replaced or deleted the data. Check its disk; a restart of the node clears this alert.
 
+      - alert: QuorateSnapshotsFail
+        expr: increase(quorate_failed_snapshots_total[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot take snapshots, so its log grows"
+          description: The node's log names the reason. Check the free space of its disk.
+
       - alert: QuorateManySessions
         expr: quorate_sessions > 0.8 * 65536
         for: 5m

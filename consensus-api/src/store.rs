@@ -64,6 +64,8 @@ pub struct StoreCounts {
     pub table_writes: u64,
     /// The current memory use of the buffers and caches, in bytes. It is zero if the store itself is in memory.
     pub memory_bytes: u64,
+    /// The number of snapshots that could not be taken.
+    pub failed_snapshots: u64,
     /// The statistics of the search for damage, and of repairs.
     pub scrub: ScrubCounts,
 }

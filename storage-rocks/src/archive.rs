@@ -111,7 +111,7 @@ impl Archive {
         let lock_path = path.join("lock");
         let lock = directory::lock_file(&lock_path, log)?;
         listing::copy_live_files(log)?;
-        let can_link = listing::can_link(&lock_path);
+        let can_link = listing::can_link(&lock_path)?;
         Ok(Archive { can_link, _lock: Some(lock), ..Archive::with_files(log, listing::archived(log)?) })
     }
 

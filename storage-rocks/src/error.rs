@@ -7,8 +7,8 @@ use consensus_api::codec::CodecError;
 use consensus_api::{ClusterId, EngineName, LogIndex, NodeId, REPLACE_NODE, SnapshotId, StoreError};
 
 /// The remedy for damaged tables. Unlike a damaged log, they do not cost the node its id.
-pub(crate) const REPAIR_TABLES: &str = "the tables need a repair from the log, a snapshot or a peer; restore a backup \
-                                        only if no node has an intact copy";
+pub(crate) const REPAIR_TABLES: &str = "the tables need a repair from the log, a snapshot or a peer; if no node has an \
+                                        intact copy, restore a backup or salvage the data (docs/storage.md#salvage)";
 
 /// The reason why a store cannot be opened, read or written.
 ///
@@ -46,6 +46,16 @@ pub enum StorageError {
     NoData {
         /// The rejected directory.
         path: PathBuf,
+    },
+    /// The file system has no hard links, which snapshots need.
+    #[error(
+        "cannot create the hard link {path}: {source}; snapshots need hard links, so use a file system such as ext4 or XFS"
+    )]
+    NoHardLinks {
+        /// The link that was tried.
+        path: PathBuf,
+        /// The error of the file system.
+        source: io::Error,
     },
     /// The directory was copied while the node was running or after it had crashed. The original may have granted votes
     /// or acknowledged entries since then.
@@ -169,7 +179,7 @@ pub enum StorageError {
         last: LogIndex,
     },
     /// A database has data files, but RocksDB's `CURRENT` file is missing.
-    #[error("{path} holds data but no file CURRENT; {}", REPLACE_NODE)]
+    #[error("{path} has lost its file CURRENT; {}", REPLACE_NODE)]
     MissingCurrentFile {
         /// The directory of the database.
         path: PathBuf,

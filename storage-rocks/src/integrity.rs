@@ -143,6 +143,12 @@ impl Generation {
         check_files(&self.db, self.path(), &self.names[..])
     }
 
+    /// Also checks the manifest, which open tables never read, but which each snapshot and the next start need.
+    pub(crate) fn check_files_and_manifest(&self) -> Result<(), StorageError> {
+        self.check_files()?;
+        crate::manifest_repair::check(self.path())
+    }
+
     /// Returns a cursor at the first record of the tables.
     pub(crate) fn cursor(&self) -> Cursor {
         Cursor::new(&self.names[..])

@@ -77,6 +77,14 @@ pub(crate) fn cut_off(directory: &Path, record: Option<&Path>) -> Result<(), Sto
     cut.map_err(StorageError::io("truncate the torn end of", path))
 }
 
+/// Checks the manifest of an open database, whose last record may just be being written.
+///
+/// # Errors
+/// Returns [`StorageError::DamagedManifest`] if an intact record follows a damaged record.
+pub(crate) fn check(directory: &Path) -> Result<(), StorageError> {
+    find_torn(directory, None).map(drop)
+}
+
 /// A read-only view of a closed database's files as they would be after [`cut_off`].
 pub(crate) struct RepairedFiles {
     pub(crate) path: PathBuf,

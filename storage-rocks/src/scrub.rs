@@ -1,8 +1,8 @@
 //! Reads all stored data in small steps, to find damage before a client or a peer needs the data.
 //!
 //! ```text
-//!   lengths of the files ──▶ records of the tables ──▶ records of the log ──▶ its archived entries
-//!                        ──▶ checksums of each snapshot
+//!   lengths of the files, manifests ──▶ records of the tables ──▶ records of the log ──▶ its archived entries
+//!                                   ──▶ checksums of each snapshot
 //! ```
 //!
 //! The scrub checks that the log's write-ahead log was not removed or emptied. Only a start reads all of it.
@@ -66,8 +66,9 @@ impl ScrubPass {
         snapshots.mark_tables_with_damaged_file();
         live.check_undamaged()?;
         let Some(stages) = &mut self.stages else {
-            live.check_files().map_err(|error| live.note_damage(error))?;
+            live.check_files_and_manifest().map_err(|error| live.note_damage(error))?;
             integrity::check_files(&log.database().db, &store.path.join(directory::LOG), &[DEFAULT, ENTRIES])?;
+            crate::manifest_repair::check(&store.path.join(directory::LOG))?;
             log.database().check_wal(&store.path.join(directory::LOG))?;
             self.stages = Some(stages_of(store));
             return Ok(ScrubStep::Read(0));

@@ -22,7 +22,7 @@ mod source_damage;
 use std::io::{Read, Write};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use consensus_api::{
@@ -69,6 +69,8 @@ pub struct RocksSnapshots {
     pub(crate) scrub_counts: Mutex<ScrubCounts>,
     /// Whether every record of the tables must be read before the next snapshot is taken.
     pub(crate) needs_check: AtomicBool,
+    /// The number of snapshots that could not be taken.
+    pub(crate) failed: AtomicU64,
 }
 
 impl RocksSnapshots {
@@ -189,6 +191,31 @@ impl RocksSnapshots {
         self.read_applied(&*self.tables.view(), "this node")
     }
 
+    /// Takes a snapshot, unless the newest snapshot is up to date.
+    fn take_unless_current(&self) -> Result<Arc<SnapshotManifest>, StorageError> {
+        let _lock = self.taking.lock();
+        let retained = &self.retained;
+        if self.needs_check.swap(false, Ordering::AcqRel) {
+            self.check_tables()?;
+        }
+        let live = self.tables.live();
+        live.check_undamaged()?;
+        live.check_files_and_manifest().map_err(|error| live.note_damage(error))?;
+        let applied = self.applied_state()?;
+        if applied.membership.is_none() {
+            return Err(StorageError::NoMembers);
+        }
+        if let Some(newest) = retained.list().into_iter().next().filter(|newest| newest.position == applied.position) {
+            return Ok(newest);
+        }
+        let taking = retained.directory()?.join(TAKING);
+        // RocksDB refuses a checkpoint while the directory of a failed one exists.
+        files::remove(&taking.with_extension("tmp"))?;
+        files::remove(&taking)?;
+        let taken = self.create_checkpoint(&taking, &live).map_err(|error| live.note_damage(error));
+        taken.and_then(|manifest| retained.keep(&taking, manifest)).inspect_err(|_| files::discard(&taking))
+    }
+
     /// Takes a snapshot of `live` in the directory `taking`.
     fn create_checkpoint(&self, taking: &Path, live: &Generation) -> Result<SnapshotManifest, StorageError> {
         // Check the free space first, because a failed flush is fatal to the tables.
@@ -281,25 +308,10 @@ impl RocksSnapshots {
 
 impl SnapshotStore for RocksSnapshots {
     fn take(&self) -> Result<Arc<SnapshotManifest>, StoreError> {
-        let _lock = self.taking.lock();
-        let retained = &self.retained;
-        if self.needs_check.swap(false, Ordering::AcqRel) {
-            self.check_tables()?;
-        }
-        let live = self.tables.live();
-        live.check_undamaged()?;
-        live.check_files().map_err(|error| live.note_damage(error))?;
-        let applied = self.applied_state()?;
-        if applied.membership.is_none() {
-            return Err(StorageError::NoMembers.into());
-        }
-        if let Some(newest) = retained.list().into_iter().next().filter(|newest| newest.position == applied.position) {
-            return Ok(newest);
-        }
-        let taking = retained.directory()?.join(TAKING);
-        files::remove(&taking)?;
-        let taken = self.create_checkpoint(&taking, &live).and_then(|manifest| retained.keep(&taking, manifest));
-        Ok(taken.inspect_err(|_| files::discard(&taking))?)
+        let taken = self.take_unless_current();
+        let has_failed = taken.as_ref().is_err_and(|error| !matches!(error, StorageError::NoMembers));
+        self.failed.fetch_add(has_failed.into(), Ordering::Relaxed);
+        Ok(taken?)
     }
 
     fn set_in_transfer(&self, ids: &[SnapshotId]) {

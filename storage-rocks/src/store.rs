@@ -129,9 +129,19 @@ impl RocksStore {
         let retained = RetainedSnapshots::open(path)?;
         tracing::info!(path = %path.display(), store = %ident.store, boots = ident.boots, "store opened");
         let (taking, applied, scrub_counts) = (Mutex::default(), options.applied, Mutex::default());
-        let needs_check = std::sync::atomic::AtomicBool::new(false);
-        let snapshots =
-            RocksSnapshots { generations, retained, damaged, tables, log, taking, applied, scrub_counts, needs_check };
+        let (needs_check, failed) = Default::default();
+        let snapshots = RocksSnapshots {
+            generations,
+            retained,
+            damaged,
+            tables,
+            log,
+            taking,
+            applied,
+            scrub_counts,
+            needs_check,
+            failed,
+        };
         Ok(RocksStore {
             snapshots: Arc::new(snapshots),
             ident: Mutex::new((ident, has_users)),
@@ -251,6 +261,7 @@ impl Store for RocksStore {
         let scrub = *self.snapshots.scrub_counts.lock();
         StoreCounts {
             scrub,
+            failed_snapshots: self.snapshots.failed.load(std::sync::atomic::Ordering::Relaxed),
             log: self.log().counts(),
             table_writes: self.tables().writes(),
             memory_bytes: memory_bytes(&log.database().db, &[settings::ENTRIES, settings::DEFAULT])

@@ -85,7 +85,7 @@ fn encode_work(encoder: &mut DescriptorEncoder<'_>, counts: &ReplicaCounts) -> f
 /// # Errors
 /// [`fmt::Error`] if the encoder fails.
 pub fn encode_store(encoder: &mut DescriptorEncoder<'_>, counts: &StoreCounts) -> fmt::Result {
-    let StoreCounts { log, table_writes, memory_bytes, scrub } = counts;
+    let StoreCounts { log, table_writes, memory_bytes, failed_snapshots, scrub } = counts;
     for (name, help, value) in [
         ("quorate_log_syncs", "Waits for the disk, by the log", log.syncs),
         ("quorate_log_writes", "Batches written to the log", log.writes),
@@ -98,6 +98,7 @@ pub fn encode_store(encoder: &mut DescriptorEncoder<'_>, counts: &StoreCounts) -
         ),
         ("quorate_log_rewritten_bytes", "Payload bytes of the rewritten entries", log.rewritten_bytes),
         ("quorate_tables_writes", "Batches written to the state machine's tables", *table_writes),
+        ("quorate_failed_snapshots", "Snapshots that could not be taken", *failed_snapshots),
         ("quorate_scrub_bytes", "Bytes that the scrub has read", scrub.bytes),
         ("quorate_scrub_passes", "Completed passes of the scrub", scrub.passes),
         ("quorate_damaged_snapshots", "Snapshots deleted because they were damaged", scrub.damaged_snapshots),

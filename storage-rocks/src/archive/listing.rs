@@ -113,10 +113,18 @@ pub(super) fn link_newest(log: &Path, first_batch: u64) -> Result<ArchivedFile, 
 }
 
 /// Returns whether a hard link to `file` can be created beside it.
-pub(super) fn can_link(file: &Path) -> bool {
+///
+/// # Errors
+/// Returns [`StorageError::NoHardLinks`] if no snapshot could ever be taken. RocksDB copies the files of a checkpoint only
+/// after the errors `EXDEV` and `EOPNOTSUPP`, but FAT, exFAT and many FUSE file systems return `EPERM` or `ENOSYS`.
+pub(super) fn can_link(file: &Path) -> Result<bool, StorageError> {
     let link = file.with_extension("link");
     // A crash may have left the link behind.
     let _ = fs::remove_file(&link);
-    let linked = fs::hard_link(file, &link).and_then(|()| fs::remove_file(&link));
-    linked.inspect_err(|error| tracing::warn!(%error, "cannot create hard links; entries are written twice")).is_ok()
+    let Err(source) = fs::hard_link(file, &link).and_then(|()| fs::remove_file(&link)) else { return Ok(true) };
+    if matches!(rustix::io::Errno::from_io_error(&source), Some(rustix::io::Errno::PERM | rustix::io::Errno::NOSYS)) {
+        return Err(StorageError::NoHardLinks { path: link, source });
+    }
+    tracing::warn!(error = %source, "cannot create hard links; entries are written twice");
+    Ok(false)
 }

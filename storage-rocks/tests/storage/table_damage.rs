@@ -161,3 +161,30 @@ fn a_snapshot_file_with_a_damaged_value_is_neither_accepted_nor_installed() {
     let error = other.snapshots().install(taken.id).unwrap_err();
     assert!(matches!(error.downcast_ref(), Some(StorageError::DamagedSnapshot { .. })), "{error}");
 }
+
+#[test]
+fn a_snapshot_and_a_scrub_find_damage_to_the_manifest_of_open_tables() {
+    for (damage, is_scrub) in [(corrupt as Damage, false), (corrupt, true), (halve, false), (remove, false)] {
+        let disk = Disk::default();
+        let store = disk.open_store().unwrap();
+        write_values(&store, 1..=20);
+        let tables = disk.path().join("tables");
+        damage(&tables.join(fs::read_to_string(tables.join("CURRENT")).unwrap().trim_end()));
+        if is_scrub {
+            assert!(matches!(store.begin_scrub().step(&store).unwrap(), consensus_api::ScrubStep::Damaged(_)));
+        } else {
+            store.snapshots().take().unwrap_err();
+            assert_eq!(store.counts().failed_snapshots, 1);
+        }
+        assert!(has_marked_tables(&disk.path()));
+    }
+}
+
+#[test]
+fn the_remains_of_a_failed_snapshot_do_not_block_the_next() {
+    let disk = Disk::default();
+    let store = disk.open_store().unwrap();
+    write_values(&store, 1..=20);
+    fs::create_dir_all(disk.path().join("snapshots/taking.tmp/part")).unwrap();
+    store.snapshots().take().unwrap();
+}
