@@ -3,10 +3,11 @@
 use crate::ids::EngineName;
 use crate::write_quorum::WriteQuorum;
 
-/// The remedy for a store that is damaged, has lost durable data or went back in time. A restored backup would lack
+/// The remedy for a store that is damaged, has lost durable data or went back in time. An old copy of the store would lack
 /// recent votes and promises, and could lead to two leaders.
 pub const REPLACE_NODE: &str = "remove this node from the cluster, then join under a new id with a blank store; \
-                                do not restore a backup, which lacks recent promises";
+                                an old copy of the store lacks recent promises. If no other node has the data, \
+                                restore a backup into a new cluster, or salvage the data (docs/storage.md#salvage)";
 
 /// The reason why an engine cannot start.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -48,7 +48,7 @@ use crate::cluster::{self, ClusterArgs};
 use crate::commands::no_disk::{self, NeedsDisk};
 use crate::commands::verify;
 #[cfg(feature = "rocksdb")]
-use crate::commands::{inspect, recover, snapshot};
+use crate::commands::{inspect, recover, salvage, snapshot};
 use crate::config::NodeConfig;
 use crate::engines;
 use crate::error::ServiceError;
@@ -144,6 +144,12 @@ pub(crate) enum Command {
     /// Not in this build: data directories need the feature rocksdb
     #[cfg(not(feature = "rocksdb"))]
     Recover(NeedsDisk),
+    /// Make a backup of what is readable in damaged data directories
+    #[cfg(feature = "rocksdb")]
+    Salvage(salvage::SalvageArgs),
+    /// Not in this build: data directories need the feature rocksdb
+    #[cfg(not(feature = "rocksdb"))]
+    Salvage(NeedsDisk),
 }
 
 /// Runs the program with these command-line arguments, and returns its exit status. The first argument is the program's
@@ -211,7 +217,7 @@ fn execute(matches: &ArgMatches) -> Result<ExitCode, ServiceError> {
     match &command {
         // The schedule handles signals itself.
         Some(Command::Snapshot(crate::commands::snapshot::SnapshotCommand::Save { every: Some(_), .. })) => {}
-        Some(Command::Snapshot(_) | Command::Inspect(_) | Command::Recover(_)) => {
+        Some(Command::Snapshot(_) | Command::Inspect(_) | Command::Recover(_) | Command::Salvage(_)) => {
             crate::commands::interruption::clean_up_on_signal()?;
         }
         _ => {}
@@ -256,6 +262,10 @@ fn execute(matches: &ArgMatches) -> Result<ExitCode, ServiceError> {
         Some(Command::Recover(arguments)) => recover::run(&arguments),
         #[cfg(not(feature = "rocksdb"))]
         Some(Command::Recover(_)) => no_disk::refuse("recover"),
+        #[cfg(feature = "rocksdb")]
+        Some(Command::Salvage(arguments)) => salvage::run(&arguments),
+        #[cfg(not(feature = "rocksdb"))]
+        Some(Command::Salvage(_)) => no_disk::refuse("salvage"),
         Some(Command::Verify(arguments)) => block_on(Builder::new_current_thread(), verify::run(arguments)),
         Some(Command::Import(arguments)) => block_on(Builder::new_current_thread(), import::run(arguments)),
         Some(Command::Export(arguments)) => block_on(Builder::new_current_thread(), export::run(arguments)),

@@ -68,7 +68,7 @@ pub(crate) fn lock_shared(path: &Path) -> Result<File, StorageError> {
         return Err(StorageError::NotADirectory { path: path.to_owned() });
     }
     match File::open(path.join(LOCK)) {
-        Ok(lock) if check_contents(path).is_ok() => {
+        Ok(lock) if matches!(check_contents(path), Ok(()) | Err(StorageError::MissingCurrentFile { .. })) => {
             check_locked(path, lock.try_lock_shared())?;
             Ok(lock)
         }
@@ -106,10 +106,14 @@ fn check_locked(path: &Path, outcome: Result<(), TryLockError>) -> Result<(), St
     }
 }
 
-/// Rejects a directory that has no log and contains files that do not belong to a store.
+/// Rejects a directory that has no log and contains files that do not belong to a store, and a store that has
+/// lost its log.
 pub(crate) fn check_contents(path: &Path) -> Result<(), StorageError> {
     if path.join(LOG).join("CURRENT").exists() {
         return Ok(());
+    }
+    if path.join(LOCK).exists() && path.join(crate::snapshots::SNAPSHOTS).is_dir() {
+        return Err(StorageError::MissingCurrentFile { path: path.join(LOG) });
     }
     for item in fs::read_dir(path).map_err(StorageError::io("list", path))? {
         let name = item.map_err(StorageError::io("list", path))?.file_name();

@@ -109,11 +109,21 @@ impl Generation {
     /// Opens the tables read-only. A missing table reads as empty: a node that was killed during its first start
     /// may lack some tables.
     pub(crate) fn open_to_read(path: &Path, names: &Arc<[String]>) -> Result<Generation, StorageError> {
+        Generation::open_read_only(path, names, true)
+    }
+
+    /// Works like [`open_to_read`](Generation::open_to_read), but a missing or short file fails only the reads that need it.
+    pub(crate) fn open_damaged(path: &Path, names: &Arc<[String]>) -> Result<Generation, StorageError> {
+        Generation::open_read_only(path, names, false)
+    }
+
+    fn open_read_only(path: &Path, names: &Arc<[String]>, checks_files: bool) -> Result<Generation, StorageError> {
         let mut current = list_tables(path)?;
         current.retain(|name| names.contains(name));
         let families = settings::table_families(&current, MEMORY_BYTES_DEFAULT, Background::Nothing);
         let mut options = settings::tables_open(MEMORY_BYTES_DEFAULT);
         options.set_max_open_files(READ_ONLY_FILES_MAX);
+        options.set_paranoid_checks(checks_files);
         let db = DB::open_cf_descriptors_read_only(&options, path, families, false)
             .map_err(StorageError::rocks("open the tables of a snapshot"))?;
         let directory = GenerationDir { path: path.to_owned(), delete_on_drop: AtomicBool::new(false) };
@@ -285,7 +295,7 @@ fn number_of(path: &Path) -> Option<u64> {
     path.file_name()?.to_str()?.rsplit_once('-')?.1.parse().ok()
 }
 
-fn generations_in(root: &Path) -> Result<Vec<PathBuf>, StorageError> {
+pub(crate) fn generations_in(root: &Path) -> Result<Vec<PathBuf>, StorageError> {
     let mut found = Vec::new();
     for item in fs::read_dir(root).map_err(StorageError::io("list", root))? {
         let name = item.map_err(StorageError::io("list", root))?.file_name();

@@ -48,6 +48,7 @@ const GROUPS: &[(&str, &[Row])] = &[
             ("import, export", "Copy all keys from etcd, or to etcd"),
             ("verify, inspect", "Check the data of a running node, or of a stopped node"),
             ("recover", "Make a stopped node a cluster of its own after the majority is lost"),
+            ("salvage", "Make a backup of what is readable in damaged data directories"),
         ],
     ),
     (

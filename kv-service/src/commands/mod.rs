@@ -17,5 +17,9 @@ pub(crate) mod no_disk;
 #[cfg(feature = "rocksdb")]
 pub(crate) mod recover;
 #[cfg(feature = "rocksdb")]
+mod replay;
+#[cfg(feature = "rocksdb")]
+pub(crate) mod salvage;
+#[cfg(feature = "rocksdb")]
 pub(crate) mod snapshot;
 pub(crate) mod verify;

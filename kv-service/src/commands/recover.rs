@@ -8,8 +8,6 @@
 //! etcd's `--force-new-cluster` has the same purpose. Here the cluster gets a new id, so that old members cannot
 //! connect to it: see [`successor_cluster`].
 
-mod replay;
-
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -20,6 +18,7 @@ use kv_machine::{KvError, KvMachine, RESTORED_REVISIONS_SKIPPED, read_applied, s
 use quorate::successor_cluster;
 
 use super::log_tail::LogTail;
+use super::replay;
 use crate::error::ServiceError;
 use crate::store::disk::{self, Inspection, RocksStore, StoreOptions};
 use crate::store::keep_files_private;
@@ -117,7 +116,7 @@ fn recover(dir: &Path, ident: &StoreIdent, initial: InitialCluster, through: Log
     let (applied, base) = (machine.applied().map_err(KvError::from)?, store.log().base().index);
     if applied.position.index < base {
         return Err(ServiceError::Failed(format!(
-            "the tables end at entry {}, but the log begins after {base}; recover another node, or restore a backup",
+            "the tables end at entry {}, but the log begins after {base}; recover another node, or run kv-service salvage",
             applied.position.index
         )));
     }
@@ -127,7 +126,7 @@ fn recover(dir: &Path, ident: &StoreIdent, initial: InitialCluster, through: Log
     let mut last = applied.position.index;
     // If the tables have no members, an earlier attempt has already applied the log and removed them.
     if applied.membership.is_some() {
-        last = replay::apply_log(&*store.log(), &mut machine, through)?;
+        last = replay::apply_log(&replay::reader_of(&*store.log()), &mut machine, through)?;
         machine.flush().map_err(KvError::from)?;
         drop(machine);
         kv_machine::strip_cluster_state(store.tables())?;

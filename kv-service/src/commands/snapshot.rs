@@ -142,7 +142,7 @@ async fn fetch(client: &HttpClient, taken: &SnapshotReply, partial: &Path) -> Re
 }
 
 /// Gives the complete file its final name durably, unless that name has been taken in the meantime.
-fn put_in_place(partial: &Path, file: &Path) -> Result<(), ServiceError> {
+pub(super) fn put_in_place(partial: &Path, file: &Path) -> Result<(), ServiceError> {
     let directory = file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     match link_or_rename(partial, file).and_then(|()| File::open(directory)?.sync_all()) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Err(exists(file)),
@@ -150,7 +150,7 @@ fn put_in_place(partial: &Path, file: &Path) -> Result<(), ServiceError> {
     }
 }
 
-fn refuse_existing(file: &Path) -> Result<(), ServiceError> {
+pub(super) fn refuse_existing(file: &Path) -> Result<(), ServiceError> {
     match fs::symlink_metadata(file) {
         Ok(_) => Err(exists(file)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -163,7 +163,7 @@ fn exists(file: &Path) -> ServiceError {
 }
 
 /// Returns the temporary name of an incomplete file. The name is in the same directory and unique to this process.
-fn partial(file: &Path) -> PathBuf {
+pub(super) fn partial(file: &Path) -> PathBuf {
     let mut name = OsString::from(file);
     name.push(format!(".{}.partial", std::process::id()));
     name.into()

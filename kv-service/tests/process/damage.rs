@@ -13,14 +13,14 @@ use crate::snapshot_test::flip_bit;
 const KEYS: usize = 20;
 
 #[derive(Clone, Copy, Debug)]
-enum Damage {
+pub enum Damage {
     Missing,
     Short,
     FlippedBit,
 }
 
 impl Damage {
-    fn apply(self, path: &Path) {
+    pub fn apply(self, path: &Path) {
         let bytes = fs::metadata(path).unwrap().len();
         match self {
             Damage::Missing => fs::remove_file(path).unwrap(),
@@ -58,7 +58,7 @@ async fn node_with_role(cluster: &Cluster, is_leader: bool) -> u64 {
 }
 
 /// Returns the largest file in a directory of the node whose name contains `part`.
-fn file_of(cluster: &Cluster, id: u64, directory: &str, part: &str) -> PathBuf {
+pub fn file_of(cluster: &Cluster, id: u64, directory: &str, part: &str) -> PathBuf {
     let directory = cluster.data_dir(id).join(directory);
     let names = file_names(&directory).into_iter().filter(|name| name.contains(part));
     names.map(|name| directory.join(name)).max_by_key(|path| fs::metadata(path).unwrap().len()).unwrap()
@@ -264,7 +264,7 @@ async fn a_single_node_without_an_intact_snapshot_stops_and_keeps_its_files(engi
     let tables = cluster.data_dir(1).join("tables");
     Damage::Short.apply(&file_of(&cluster, 1, "tables", ".blob"));
     let files = data_files(&tables);
-    run(&mut cluster.command(1, &cluster.data_dir(1))).fails(1, &[".blob has", "restore a backup"]);
+    run(&mut cluster.command(1, &cluster.data_dir(1))).fails(1, &[".blob has", "restore a backup", "salvage"]);
     assert_eq!(data_files(&tables), files);
 }
 

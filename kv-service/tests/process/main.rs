@@ -98,6 +98,7 @@ mod other_format;
 mod priority;
 mod quota;
 mod rolling_restart;
+mod salvage;
 mod sessions;
 mod signals;
 mod switch;

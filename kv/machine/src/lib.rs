@@ -23,7 +23,7 @@
 //! The modules form layers. Each module imports only from the rows below its own:
 //!
 //! ```text
-//!   restore     prepares a backup for a new cluster
+//!   restore     prepares a backup for a new cluster; `salvage` makes one of damaged tables
 //!      │
 //!   apply       committed entries ──► KvMachine ──► executor ──► replies
 //!      │
@@ -60,6 +60,7 @@ mod error;
 pub mod mvcc;
 mod reader;
 mod restore;
+mod salvage;
 mod sessions;
 mod state;
 mod tables;
@@ -73,6 +74,7 @@ pub use mvcc::changes::{ChangePosition, Changes};
 pub use reader::KvReader;
 pub use reader::list::{EncodedBytes, ListLimits, Listed, Listing};
 pub use restore::{RESTORED_REVISIONS_SKIPPED, strip_cluster_state};
+pub use salvage::{Salvaged, salvage};
 pub use sessions::leases::{LEASE_KEY_BYTES_MAX, LEASE_KEYS_MAX, LEASES_MAX, LEASES_PER_USER_MAX, LeaseExpiry};
 pub use sessions::{
     SESSION_KEYS_MAX, SESSION_REPLIES_MAX, SESSION_REPLY_BYTES_MAX, SESSION_REPLY_BYTES_SHARE, SESSION_TTL_MS_DEFAULT,

@@ -21,6 +21,7 @@ mod purge;
 mod read_work;
 mod reads;
 mod removed_users;
+mod salvage;
 mod sessions;
 mod short_forms;
 mod snapshots;

@@ -1,27 +1,35 @@
-//! Applies a log without a quorum.
+//! Applies a log without a quorum, for `recover` and `salvage`.
 //!
 //! The commit index is ignored: a follower can hold an entry that was acknowledged to a client without knowing yet that
 //! the entry is committed.
 
 use std::sync::Arc;
 
-use consensus_api::{Entry, LogIndex, LogStore, LogTime, Payload, StateMachine};
+use consensus_api::{Entry, LogIndex, LogStore, LogTime, Payload, SharedEntry, StateMachine};
 use kv_machine::KvError;
 
 use crate::error::ServiceError;
 
 const READ_BYTES_MAX: usize = 4 << 20;
 
+/// Reads entries from an index on, up to a size in bytes, like [`LogStore::read`].
+pub(super) trait ReadLog: Fn(LogIndex, usize) -> Result<Vec<SharedEntry>, ServiceError> {}
+impl<F: Fn(LogIndex, usize) -> Result<Vec<SharedEntry>, ServiceError>> ReadLog for F {}
+
+pub(super) fn reader_of(log: &impl LogStore) -> impl ReadLog {
+    |first, bytes_max| log.read(first..=LogIndex(u64::MAX), bytes_max).map_err(ServiceError::storage)
+}
+
 /// Applies the entries up to `through` that the machine lacks, and returns the last applied index. A missing entry
 /// becomes a no-op, as it would under a new Multi-Paxos leader.
 pub(super) fn apply_log(
-    log: &impl LogStore,
+    read: &impl ReadLog,
     machine: &mut impl StateMachine,
     through: LogIndex,
 ) -> Result<LogIndex, ServiceError> {
     let mut last = machine.applied().map_err(KvError::from)?.position.index;
     loop {
-        let entries = log.read(last.next()..=LogIndex(u64::MAX), READ_BYTES_MAX).map_err(ServiceError::storage)?;
+        let entries = read(last.next(), READ_BYTES_MAX)?;
         if entries.is_empty() {
             return Ok(last);
         }
@@ -32,7 +40,7 @@ pub(super) fn apply_log(
             let (ballot, log_time) = (entry.ballot, LogTime::default());
             while last < entry.index {
                 last = last.next();
-                let is_noop = last < entry.index || is_skipped(log, &*machine, &entry)?;
+                let is_noop = last < entry.index || is_skipped(read, &*machine, &entry)?;
                 let noop = || Arc::new(Entry { index: last, ballot, log_time, payload: Payload::Noop });
                 machine.apply(&[if is_noop { noop() } else { entry.clone() }]).map_err(KvError::from)?;
             }
@@ -46,7 +54,7 @@ pub(super) fn apply_log(
 /// An entry of the second kind may be uncommitted. If it were applied, the remaining entries would count as void. But
 /// if the log does continue in a later era or epoch, the entry must be applied, because a StopSign resets the
 /// duplicate filter, and a new epoch makes the earlier epoch's later entries void.
-fn is_skipped(log: &impl LogStore, machine: &impl StateMachine, entry: &Entry) -> Result<bool, ServiceError> {
+fn is_skipped(read: &impl ReadLog, machine: &impl StateMachine, entry: &Entry) -> Result<bool, ServiceError> {
     let epoch = machine.applied().map_err(KvError::from)?.membership.and_then(|members| members.epoch);
     if epoch.is_some_and(|epoch| entry.ballot.round < epoch.ballot.round) {
         return Ok(true);
@@ -57,7 +65,7 @@ fn is_skipped(log: &impl LogStore, machine: &impl StateMachine, entry: &Entry) -
         Payload::Membership { .. } if epoch.is_some() => entry.ballot.round + 1,
         _ => return Ok(false),
     };
-    let following = log.read(entry.index.next()..=LogIndex(u64::MAX), 0).map_err(ServiceError::storage)?;
+    let following = read(entry.index.next(), 0)?;
     Ok(following.first().is_none_or(|following| following.ballot.round < next_round))
 }
 
@@ -91,7 +99,7 @@ mod tests {
         store.log().write(&[Write { entries: entries.to_vec().into(), ..Write::default() }]).unwrap();
         let mut machine = KvMachine::open(store.tables()).unwrap();
         machine.bootstrap(Arc::default()).unwrap();
-        let last = apply_log(&*store.log(), &mut machine, LogIndex(through)).unwrap();
+        let last = apply_log(&reader_of(&*store.log()), &mut machine, LogIndex(through)).unwrap();
         assert_eq!(machine.applied().unwrap().position.index, last);
         machine
     }

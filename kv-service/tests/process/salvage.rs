@@ -1,0 +1,113 @@
+//! `kv-service salvage` leads from damaged directories to a serving cluster.
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use consensus_api::SeededRandom;
+
+use crate::backup::start_restored;
+use crate::cli::{Ended, program, run};
+use crate::damage::{Damage, file_of};
+use crate::harness::{Cluster, QUICK_ELECTIONS, wait_for};
+use crate::observe::data_files;
+use crate::quota::gauge;
+use crate::snapshot_test::flip_bit;
+
+const KEYS: u64 = 60;
+
+/// Returns a stopped cluster, and its keys. The keys `k…` are only in the tables, and `late` is only in the logs.
+async fn stopped_cluster(engine: &'static str, count: u64, value_bytes: usize) -> (Cluster, BTreeMap<String, String>) {
+    let flags = [&QUICK_ELECTIONS[..], &["--log-tail-entries", "0"]].concat();
+    let mut cluster = Cluster::start_with(engine, count, &flags).await;
+    let (client, mut random, mut keys) =
+        (cluster.http_client(&cluster.running()), SeededRandom::new(1), BTreeMap::new());
+    for key in (0..KEYS).map(|key| format!("k{key}")).chain(["late".into()]) {
+        if key == "late" {
+            cluster.assert_same_tables().await;
+            for id in cluster.running() {
+                let index = wait_for("a snapshot", async || cluster.http_client(&[id]).snapshot().await.ok()).await;
+                wait_for("a trim", async || (gauge(&cluster, id, "quorate_trimmed_index") >= index).then_some(()))
+                    .await;
+            }
+        }
+        let value: String = (0..value_bytes).map(|_| char::from(b'a' + random.below(26) as u8)).collect();
+        client.put_until_ok(&key, &value).await;
+        keys.insert(key, value);
+    }
+    (1..=count).for_each(|id| cluster.kill(id));
+    (cluster, keys)
+}
+
+/// Flips a bit of the largest value file, at this many quarters before its end.
+fn damage_values(cluster: &Cluster, id: u64, quarters: u64) {
+    let file = file_of(cluster, id, "tables", ".blob");
+    flip_bit(&file, fs::metadata(&file).unwrap().len() / 4 * quarters);
+}
+
+fn salvage(cluster: &Cluster, ids: &[u64]) -> Ended {
+    let mut command = program(cluster.directory.path());
+    command.arg("salvage").args(ids.iter().map(|id| cluster.data_dir(*id)));
+    run(command.arg("--output").arg(cluster.directory.path().join("salvaged")))
+}
+
+/// Restores the salvaged backup, and returns the keys that it lacks.
+async fn missing_keys(cluster: &Cluster, engine: &'static str, keys: &BTreeMap<String, String>) -> Vec<String> {
+    let restored = start_restored(&cluster.directory.path().join("salvaged"), engine, 1).await;
+    let (client, mut missing) = (restored.http_client(&[1]), Vec::new());
+    client.put_until_ok("next", "v").await;
+    for (key, value) in keys {
+        match client.get(key).await.unwrap() {
+            Some(found) => assert_eq!(&found, value, "{key}"),
+            None => missing.push(key.clone()),
+        }
+    }
+    missing
+}
+
+async fn three_nodes_with_different_damage_lose_nothing(engine: &'static str) {
+    let (cluster, keys) = stopped_cluster(engine, 3, 3000).await;
+    (1..=3).for_each(|id| damage_values(&cluster, id, id));
+    let report = salvage(&cluster, &[1, 2, 3]).ok();
+    assert!(report.contains("kept 61 keys") && report.contains("no key or write was lost"), "{report}");
+    assert_eq!(missing_keys(&cluster, engine, &keys).await, [""; 0]);
+}
+
+async fn a_single_node_loses_only_the_damaged_block(engine: &'static str) {
+    let (cluster, keys) = stopped_cluster(engine, 1, 3000).await;
+    damage_values(&cluster, 1, 2);
+    run(&mut cluster.command(1, &cluster.data_dir(1))).fails(1, &["salvage"]);
+    let files = data_files(&cluster.data_dir(1).join("tables"));
+    let report = salvage(&cluster, &[1]).ok();
+    assert_eq!(data_files(&cluster.data_dir(1).join("tables")), files);
+    let missing = missing_keys(&cluster, engine, &keys).await;
+    let number = |key: &String| key[1..].parse::<u64>().unwrap();
+    // The key `k0` has revision 1. The report includes the revisions next to the block, which may span it.
+    let (first, last) = (missing.iter().map(number).min().unwrap(), missing.iter().map(number).max().unwrap() + 2);
+    assert!(missing.len() <= 3 && report.contains(&format!("revisions {first} to {last};")), "{missing:?} {report}");
+    salvage(&cluster, &[1]).fails(1, &["exists"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_long_value_and_a_damaged_log_are_named() {
+    let (cluster, keys) = stopped_cluster("raft", 1, 5000).await;
+    damage_values(&cluster, 1, 2);
+    Damage::Missing.apply(&cluster.data_dir(1).join("log/CURRENT"));
+    run(&mut cluster.command(1, &cluster.data_dir(1))).fails(1, &["salvage"]);
+    let report = salvage(&cluster, &[1]).ok();
+    let missing = missing_keys(&cluster, "raft", &keys).await;
+    assert!(missing.len() == 2 && missing[1] == "late", "{missing:?}");
+    assert!(report.contains(&format!("the key {}\n", missing[0])) && report.contains("a damaged log"), "{report}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_replaces_missing_files_of_the_tables() {
+    for part in [".blob", ".sst", "MANIFEST"] {
+        let (cluster, keys) = stopped_cluster("paxos", 1, 3000).await;
+        Damage::Missing.apply(&file_of(&cluster, 1, "tables", part));
+        let report = salvage(&cluster, &[1]).ok();
+        assert!(report.contains("kept 61 keys"), "{part}: {report}");
+        assert_eq!(missing_keys(&cluster, "raft", &keys).await, [""; 0], "{part}");
+    }
+}
+
+with_each_engine!(three_nodes_with_different_damage_lose_nothing, a_single_node_loses_only_the_damaged_block);
