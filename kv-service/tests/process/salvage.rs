@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::time::Duration;
 
 use consensus_api::SeededRandom;
 
@@ -110,4 +111,68 @@ async fn a_snapshot_replaces_missing_files_of_the_tables() {
     }
 }
 
-with_each_engine!(three_nodes_with_different_damage_lose_nothing, a_single_node_loses_only_the_damaged_block);
+async fn damage_to_applied_entries_costs_no_later_entry(engine: &'static str) {
+    let (mut cluster, mut keys) = stopped_cluster(engine, 1, 900).await;
+    // A start moves the entries to a sorted file, and the flush at the stop applies them to the tables' files.
+    for name in ["a", "b"] {
+        cluster.run(1);
+        for key in (0..KEYS).map(|key| format!("{name}{key}")) {
+            cluster.http_client(&[1]).put_until_ok(&key, &keys["late"]).await;
+            keys.insert(key, keys["late"].clone());
+        }
+        if name == "a" {
+            cluster.signal(1, "TERM");
+            cluster.wait_for_exit(1).await;
+        }
+    }
+    cluster.kill(1);
+    let file = file_of(&cluster, 1, "log", ".sst");
+    flip_bit(&file, fs::metadata(&file).unwrap().len() / 4 * 3);
+    let report = salvage(&cluster, &[1]).ok();
+    assert_eq!(missing_keys(&cluster, engine, &keys).await, [""; 0], "{report}");
+}
+
+async fn the_replaced_entries_of_an_old_leader_are_not_applied(engine: &'static str) {
+    let flags = [&QUICK_ELECTIONS[..], &["--log-tail-entries", "0"]].concat();
+    let mut cluster = Cluster::start_with(engine, 3, &flags).await;
+    let old = cluster.ensure_leader().await;
+    let (others, impatient) =
+        (cluster.others(old), cluster.http_client(&[old]).with_timeout(Duration::from_millis(20)));
+    others.iter().for_each(|id| cluster.kill(*id));
+    for _ in 0..20 {
+        impatient.put("replaced", "v").await.unwrap_err();
+    }
+    cluster.kill(old);
+    others.iter().for_each(|id| cluster.run(*id));
+    let (new, client) = (others[0], cluster.http_client(&others[..1]));
+    client.put_until_ok("acknowledged", "v").await;
+    let index = wait_for("a snapshot", async || client.snapshot().await.ok()).await;
+    wait_for("a trim", async || (gauge(&cluster, new, "quorate_trimmed_index") >= index).then_some(())).await;
+    cluster.kill_all();
+    ["tables", "snapshots"].iter().for_each(|name| fs::remove_dir_all(cluster.data_dir(new).join(name)).unwrap());
+    let report = salvage(&cluster, &[old, new]).ok();
+    assert!(report.contains("kept 0 keys") && report.contains("lost: the committed entries"), "{report}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_directory_of_another_cluster_is_refused_even_without_its_log() {
+    let ((one, _), (other, _)) = tokio::join!(stopped_cluster("raft", 1, 10), stopped_cluster("raft", 1, 10));
+    fs::rename(other.data_dir(1), one.directory.path().join("other")).unwrap();
+    let salvage_to = |file: &str| {
+        run(program(one.directory.path())
+            .arg("salvage")
+            .arg(one.data_dir(1))
+            .arg(one.directory.path().join("other"))
+            .args(["--output", file]))
+    };
+    salvage_to("salvaged").fails(1, &["different clusters"]);
+    fs::remove_dir_all(one.directory.path().join("other/log")).unwrap();
+    salvage_to("salvaged").fails(1, &["different clusters"]);
+}
+
+with_each_engine!(
+    damage_to_applied_entries_costs_no_later_entry,
+    the_replaced_entries_of_an_old_leader_are_not_applied,
+    three_nodes_with_different_damage_lose_nothing,
+    a_single_node_loses_only_the_damaged_block
+);

@@ -1,0 +1,156 @@
+//! The directories of a salvage, and the choice among the entries of their logs.
+//!
+//! An entry is taken from any log that has it as committed. Other entries come only from the logs of the latest leader: an
+//! old leader's log may have entries that a later leader has replaced.
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use consensus_api::{Ballot, Entry, LogId, LogIndex, SharedEntry, StoreId};
+use kv_machine::{KvMachine, applied_state, read_applied, schema};
+
+use crate::commands::log_tail::LogTail;
+use crate::commands::replay::apply_log;
+use crate::error::ServiceError;
+use crate::store::disk::{self, Inspection, Remains};
+
+const READ_BYTES_MAX: usize = 4 << 20;
+
+pub(super) struct Source<'a> {
+    pub(super) dir: &'a Path,
+    pub(super) remains: Remains,
+    found: Inspection,
+    /// The highest ballot in the log, and its last index. The greatest pair marks the most complete log.
+    log_end: (Ballot, LogIndex),
+}
+
+impl<'a> Source<'a> {
+    /// Opens the directories of one cluster. The most complete log comes first.
+    pub(super) fn open_all(dirs: impl Iterator<Item = &'a Path>) -> Result<Vec<Source<'a>>, ServiceError> {
+        let mut sources = dirs.map(Source::open).collect::<Result<Vec<_>, _>>()?;
+        let mut pairs =
+            sources.iter().enumerate().flat_map(|(at, one)| sources[..at].iter().map(move |other| (one, other)));
+        if let Some((one, other)) = pairs.find(|(one, other)| one.is_foreign_to(other)) {
+            let (one, other) = (one.dir.display(), other.dir.display());
+            return Err(ServiceError::Failed(format!(
+                "{other} and {one} belong to different clusters; name the nodes of one"
+            )));
+        }
+        sources.sort_by_key(|source| std::cmp::Reverse(source.log_end));
+        Ok(sources)
+    }
+
+    fn open(dir: &'a Path) -> Result<Source<'a>, ServiceError> {
+        if !dir.is_dir() {
+            return Err(ServiceError::Failed(format!("{} is no directory; name a data directory", dir.display())));
+        }
+        let found = disk::inspect(dir, &schema::TABLES, read_applied).map_err(ServiceError::storage)?;
+        let remains = Remains::open(dir, &schema::TABLES).map_err(ServiceError::storage)?;
+        let mut source = Source { dir, found, remains, log_end: Default::default() };
+        source.find_entries_after_damage();
+        let found = &source.found;
+        let ballot = found.ballot_ranges().map(|range| range.ballot).fold(found.base.ballot, Ord::max);
+        source.log_end = (ballot, LogTail::of(found).last);
+        Ok(source)
+    }
+
+    /// An inspection ends at a damaged block of the log, although the later entries may be all that is needed.
+    fn find_entries_after_damage(&mut self) {
+        let mut next = self.found.ballots.last().unwrap_or(self.found.base.index).next();
+        while self.found.ident.is_some() {
+            match self.read_log(next, READ_BYTES_MAX) {
+                Some(entries) => {
+                    let Some(last) = entries.last() else { return };
+                    next = last.index.next();
+                    entries.iter().for_each(|entry| self.found.ballots.set(entry.index, entry.ballot));
+                }
+                None if next <= self.committed() => next = next.next(),
+                None => return,
+            }
+        }
+    }
+
+    /// The cluster id is in the log. Without it, the members in the tables decide.
+    fn is_foreign_to(&self, other: &Source<'_>) -> bool {
+        let cluster = |source: &Source<'_>| source.found.ident.as_ref()?.cluster;
+        if let Some((own, others)) = cluster(self).zip(cluster(other)) {
+            return own != others;
+        }
+        let (own, others) = (self.known_stores(), other.known_stores());
+        !own.is_empty() && !others.is_empty() && own.is_disjoint(&others)
+    }
+
+    fn known_stores(&self) -> BTreeSet<StoreId> {
+        let memberships = self.remains.tables().filter_map(|tables| applied_state(tables).ok()?.membership);
+        let members = memberships.flat_map(|it| Vec::from_iter(it.latest.members.values().map(|member| member.store)));
+        let founders =
+            self.found.ident.iter().flat_map(|ident| ident.initial.founders.iter().map(|(_, member)| member.store));
+        members.chain(founders).collect()
+    }
+
+    /// Returns the highest index that the node knew to be committed.
+    fn committed(&self) -> LogIndex {
+        self.found.commit.max(self.found.applied).max(self.found.base.index)
+    }
+
+    pub(super) fn read_log(&self, first: LogIndex, bytes_max: usize) -> Option<Vec<SharedEntry>> {
+        self.remains.read_log(self.found.ident.as_ref()?.store, first, bytes_max)
+    }
+
+    /// Reads the consecutive entries from `first` on that are `is_valid`. Returns `None` if there are none.
+    fn read_valid(
+        &self,
+        first: LogIndex,
+        bytes_max: usize,
+        is_valid: impl Fn(&Entry) -> bool,
+    ) -> Option<Vec<SharedEntry>> {
+        let entries = self.read_log(first, bytes_max)?.into_iter().zip(first.0..);
+        let valid = entries.take_while(|(entry, index)| entry.index.0 == *index && is_valid(entry));
+        Some(Vec::from_iter(valid.map(|(entry, _)| entry))).filter(|valid| !valid.is_empty())
+    }
+}
+
+/// How far the logs were applied.
+pub(super) struct Replayed {
+    pub(super) last: LogIndex,
+    /// The highest index that any node knew to be committed.
+    pub(super) committed: LogIndex,
+    /// Whether the most complete log has a next entry that no log could supply.
+    pub(super) ends_at_damage: bool,
+}
+
+/// Applies the entries after `position`, at which the machine is.
+pub(super) fn apply_logs(
+    sources: &[Source<'_>],
+    position: LogId,
+    machine: &mut KvMachine,
+) -> Result<Replayed, ServiceError> {
+    let committed = sources.iter().map(Source::committed).fold(position.index, Ord::max);
+    // A log that has missed the leader of the tables' last entry is not the latest leader's.
+    let best =
+        sources.first().filter(|best| best.found.ident.is_some() && best.log_end.0.round >= position.ballot.round);
+    let ends_at_damage = Cell::new(false);
+    let read = |first: LogIndex, bytes_max: usize| {
+        let stored_as_committed = |log: &Source<'_>| {
+            (first <= log.found.commit)
+                .then(|| log.read_valid(first, bytes_max, |entry| entry.index <= log.found.commit))?
+        };
+        let entries = sources.iter().find_map(stored_as_committed).or_else(|| {
+            let (best, bytes_max) = (best?, if first <= committed { 0 } else { bytes_max });
+            let of_same_leader = |log: &Source<'_>| {
+                log.read_valid(first, 0, |entry| {
+                    entry.ballot == best.log_end.0 && !log.found.slot_states.contains(&entry.index)
+                })
+            };
+            best.read_valid(first, bytes_max, |_| true)
+                .or_else(|| sources.iter().find_map(of_same_leader))
+                // The end of the log, or a hole that becomes a no-op. A committed entry is no hole.
+                .or_else(|| best.read_log(first, 0).filter(|_| first > committed))
+        });
+        ends_at_damage.set(entries.is_none() && best.is_some());
+        Ok(entries.unwrap_or_default())
+    };
+    let last = apply_log(&read, machine, best.map_or(committed, |best| best.log_end.1.max(committed)))?;
+    Ok(Replayed { last, committed, ends_at_damage: ends_at_damage.get() })
+}
