@@ -40,7 +40,7 @@ PROFILE ?= release
 STEPS ?=
 
 # The git ref of the build that `make test-upgrade` runs beside this one.
-PREVIOUS ?= 3c9bd313
+PREVIOUS ?= 7f0783fa
 # The git ref of a build with an earlier data format and protocol, whose data `make test-upgrade` imports.
 OTHER_FORMAT ?= cfc0396f
 
