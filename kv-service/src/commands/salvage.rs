@@ -91,7 +91,7 @@ fn write_backup(sources: &[Source<'_>], dir: &Path, out: &mut File) -> Result<Ve
 }
 
 fn losses(sources: &[Source<'_>], salvaged: &Salvaged, replayed: &Replayed) -> Vec<String> {
-    let (Replayed { last, committed, ends_at_damage }, index) = (replayed, salvaged.position.index);
+    let (Replayed { last, committed, ends_at_damage, contested }, index) = (replayed, salvaged.position.index);
     let revisions = salvaged.lost_revisions.iter().map(|lost| {
         let (first, last) = (lost.start(), lost.end());
         format!("lost: changes of the revisions {first} to {last}; their keys are missing, or have an earlier value")
@@ -119,6 +119,9 @@ fn losses(sources: &[Source<'_>], salvaged: &Salvaged, replayed: &Replayed) -> V
         ));
     } else if *ends_at_damage {
         lines.push(format!("lost: the entries from {} on, because that entry is damaged", last.next()));
+    }
+    if let Some(first) = contested {
+        lines.push(format!("proposals have competed for the entries from {first} on; a write among them may be lost"));
     }
     lines.extend(sources.iter().filter(|source| !source.remains.is_log_complete()).map(|source| {
         format!(

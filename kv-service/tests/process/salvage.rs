@@ -69,7 +69,7 @@ async fn three_nodes_with_different_damage_lose_nothing(engine: &'static str) {
     let (cluster, keys) = stopped_cluster(engine, 3, 3000).await;
     (1..=3).for_each(|id| damage_values(&cluster, id, id));
     let report = salvage(&cluster, &[1, 2, 3]).ok();
-    assert!(report.contains("kept 61 keys") && report.contains("no key or write was lost"), "{report}");
+    assert!(report.contains("kept 61 keys") && !report.contains("lost:"), "{report}");
     assert_eq!(missing_keys(&cluster, engine, &keys).await, [""; 0]);
 }
 

@@ -1,13 +1,13 @@
 //! The directories of a salvage, and the choice among the entries of their logs.
 //!
-//! An entry is taken from any log that has it as committed. Other entries come only from the logs of the latest leader: an
-//! old leader's log may have entries that a later leader has replaced.
+//! A committed entry is taken only from a node that knew it to be committed. An old leader's log may have entries that
+//! were replaced, and under QuePaxa even without a higher ballot. Later entries come from the most complete log.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use consensus_api::{Ballot, Entry, LogId, LogIndex, SharedEntry, StoreId};
+use consensus_api::{Ballot, Entry, LogId, LogIndex, NodeId, SharedEntry, StoreId};
 use kv_machine::{KvMachine, applied_state, read_applied, schema};
 
 use crate::commands::log_tail::LogTail;
@@ -98,17 +98,31 @@ impl<'a> Source<'a> {
         self.remains.read_log(self.found.ident.as_ref()?.store, first, bytes_max)
     }
 
-    /// Reads the consecutive entries from `first` on that are `is_valid`. Returns `None` if there are none.
-    fn read_valid(
-        &self,
-        first: LogIndex,
-        bytes_max: usize,
-        is_valid: impl Fn(&Entry) -> bool,
-    ) -> Option<Vec<SharedEntry>> {
-        let entries = self.read_log(first, bytes_max)?.into_iter().zip(first.0..);
-        let valid = entries.take_while(|(entry, index)| entry.index.0 == *index && is_valid(entry));
-        Some(Vec::from_iter(valid.map(|(entry, _)| entry))).filter(|valid| !valid.is_empty())
+    /// Reads consecutive entries from `first` on that this node knew to be committed. Returns `None` if there are none.
+    fn read_committed(&self, first: LogIndex, bytes_max: usize) -> Option<Vec<SharedEntry>> {
+        // The entries before an installed snapshot may be those that the snapshot has replaced.
+        let is_void = self.found.installed.is_some_and(|installed| first <= installed.index);
+        let end = if is_void { self.found.commit } else { self.committed() };
+        let entries = (first <= end).then(|| self.read_log(first, bytes_max))??.into_iter().zip(first.0..=end.0);
+        let valid = entries.map_while(|(entry, index)| (entry.index.0 == index).then_some(entry));
+        Some(Vec::from_iter(valid)).filter(|valid| !valid.is_empty())
     }
+
+    fn entry_at(&self, index: LogIndex) -> Option<SharedEntry> {
+        self.read_log(index, 0)?.into_iter().find(|entry| entry.index == index)
+    }
+}
+
+/// Chooses an entry that no node knew to be committed. Also returns whether another proposal may have won its slot.
+fn choose(sources: &[Source<'_>], best: &Source<'_>, index: LogIndex) -> Option<(SharedEntry, bool)> {
+    let round = best.entry_at(index).map_or(best.log_end.0.round, |entry| entry.ballot.round);
+    let entries =
+        Vec::from_iter(sources.iter().filter_map(|log| log.entry_at(index)).filter(|it| it.ballot.round == round));
+    // Only QuePaxa has different entries in one round. A decided entry has a ballot without a node.
+    let copies = |entry: &Entry| entries.iter().filter(|other| other.payload == entry.payload).count();
+    let chosen = entries.iter().rev().max_by_key(|entry| (entry.ballot.node == NodeId::NONE, copies(entry)))?;
+    let has_competed = sources.iter().any(|log| log.found.slot_states.contains(&index));
+    Some((chosen.clone(), copies(chosen) < entries.len() || has_competed))
 }
 
 /// How far the logs were applied.
@@ -118,6 +132,8 @@ pub(super) struct Replayed {
     pub(super) committed: LogIndex,
     /// Whether the most complete log has a next entry that no log could supply.
     pub(super) ends_at_damage: bool,
+    /// The first entry that was applied although another proposal may have won its slot.
+    pub(super) contested: Option<LogIndex>,
 }
 
 /// Applies the entries after `position`, at which the machine is.
@@ -130,27 +146,22 @@ pub(super) fn apply_logs(
     // A log that has missed the leader of the tables' last entry is not the latest leader's.
     let best =
         sources.first().filter(|best| best.found.ident.is_some() && best.log_end.0.round >= position.ballot.round);
-    let ends_at_damage = Cell::new(false);
+    let (ends_at_damage, contested) = (Cell::new(false), Cell::new(None));
     let read = |first: LogIndex, bytes_max: usize| {
-        let stored_as_committed = |log: &Source<'_>| {
-            (first <= log.found.commit)
-                .then(|| log.read_valid(first, bytes_max, |entry| entry.index <= log.found.commit))?
+        let entries = match best.filter(|_| first > committed) {
+            None => sources.iter().find_map(|log| log.read_committed(first, bytes_max)),
+            Some(best) => match choose(sources, best, first) {
+                Some((entry, is_contested)) => {
+                    contested.set(contested.get().or(is_contested.then_some(first)));
+                    Some(vec![entry])
+                }
+                // The end of the log, damage, or a hole that becomes a no-op.
+                None => best.read_log(first, 0),
+            },
         };
-        let entries = sources.iter().find_map(stored_as_committed).or_else(|| {
-            let (best, bytes_max) = (best?, if first <= committed { 0 } else { bytes_max });
-            let of_same_leader = |log: &Source<'_>| {
-                log.read_valid(first, 0, |entry| {
-                    entry.ballot == best.log_end.0 && !log.found.slot_states.contains(&entry.index)
-                })
-            };
-            best.read_valid(first, bytes_max, |_| true)
-                .or_else(|| sources.iter().find_map(of_same_leader))
-                // The end of the log, or a hole that becomes a no-op. A committed entry is no hole.
-                .or_else(|| best.read_log(first, 0).filter(|_| first > committed))
-        });
         ends_at_damage.set(entries.is_none() && best.is_some());
         Ok(entries.unwrap_or_default())
     };
     let last = apply_log(&read, machine, best.map_or(committed, |best| best.log_end.1.max(committed)))?;
-    Ok(Replayed { last, committed, ends_at_damage: ends_at_damage.get() })
+    Ok(Replayed { last, committed, ends_at_damage: ends_at_damage.get(), contested: contested.get() })
 }
