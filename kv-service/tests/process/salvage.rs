@@ -69,7 +69,12 @@ async fn three_nodes_with_different_damage_lose_nothing(engine: &'static str) {
     let (cluster, keys) = stopped_cluster(engine, 3, 3000).await;
     (1..=3).for_each(|id| damage_values(&cluster, id, id));
     let report = salvage(&cluster, &[1, 2, 3]).ok();
-    assert!(report.contains("kept 61 keys") && !report.contains("lost:"), "{report}");
+    // Under QuePaxa, a hedged proposal may compete for the last slot, and the logs cannot show which one has won.
+    let has_competed = engine == "quepaxa" && report.contains("proposals have competed") && !report.contains("lost:");
+    assert!(
+        report.contains("kept 61 keys") && (report.contains("no key or write was lost") || has_competed),
+        "{report}"
+    );
     assert_eq!(missing_keys(&cluster, engine, &keys).await, [""; 0]);
 }
 
