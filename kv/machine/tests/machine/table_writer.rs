@@ -97,7 +97,7 @@ fn with_thread() -> (TestKv, Arc<GatedTables>, JoinHandle<Result<(), StoreError>
 }
 
 fn written_index(tables: &GatedTables) -> u64 {
-    applied_state(tables).unwrap().position.index.0
+    applied_state(&*tables.view()).unwrap().position.index.0
 }
 
 #[test]
