@@ -194,7 +194,7 @@ impl<'a, 's> Evaluator<'a, 's> {
         if self.is_command || !is_ordered(range) || !read.is_possible() {
             return Ok(None);
         }
-        let (count, mut found) = (read.count(&range.keys)?, Vec::new());
+        let (count, mut found) = (read.count(range)?, Vec::new());
         let limits = ScanLimits { items_max: items_max(range), bytes_max: usize::MAX };
         let more = read.select(range, limits, &mut |key, item| {
             self.result.spend(charge_bytes(key.as_bytes(), item.value_bytes()))?;

@@ -64,8 +64,27 @@ impl OrderedRead<'_> {
         state.mvcc.is_some() && state.deletions.complete_from() <= self.view.next_number
     }
 
-    /// Returns the number of keys in the range.
-    pub(crate) fn count(&self, keys: &KeyRange) -> Result<u64, OpError> {
+    /// Returns the number of keys in the range. If its limit leaves keys for another page, the number is
+    /// [remembered](crate::state::list_counts) for that page.
+    pub(crate) fn count(&self, range: &Range) -> Result<u64, OpError> {
+        let (keys, lists, version) =
+            (&range.keys, &self.store.list_counts, (self.store.generation(), self.view.revision));
+        let is_empty = keys.end.as_ref().is_some_and(|end| end[..] <= keys.start[..]);
+        let count = match (self.view.is_requested && !is_empty).then(|| lists.take(version, keys)).flatten() {
+            Some((start, earlier)) => {
+                let passed = self.count_keys(&KeyRange { start, end: Some(keys.start.clone()) })?;
+                // Only a snapshot that has replaced the state meanwhile can make the difference negative.
+                earlier.checked_sub(passed).ok_or(ReadError::Failed(KvError::BeingReplaced))?
+            }
+            None => self.count_keys(keys)?,
+        };
+        if range.limit.is_some_and(|limit| limit < count) {
+            lists.insert(version, keys, count);
+        }
+        Ok(count)
+    }
+
+    fn count_keys(&self, keys: &KeyRange) -> Result<u64, OpError> {
         let (mut count, mut rest, later) = (0, Some(keys.clone()), self.view.revision + 1);
         while let Some(keys) = rest {
             let state = self.store.read();

@@ -80,11 +80,11 @@ impl<'a> Skipper<'a> {
             }
             Ok::<_, ReadError>(())
         })?;
-        let wanted = part.numbers_in(self.keys);
-        let is_sparse = wanted.len() * CHANGES_PER_WANTED_MIN <= PART_CHANGES as usize && !part.has_gap();
-        let mut wanted = is_sparse.then(|| Vec::from_iter(wanted));
-        wanted.iter_mut().for_each(|numbers| numbers.sort_unstable());
-        self.part = Some((part, wanted));
+        let wanted_max = PART_CHANGES as usize / CHANGES_PER_WANTED_MIN;
+        let mut wanted: Vec<u64> = part.numbers_in(self.keys).take(wanted_max + 1).collect();
+        wanted.sort_unstable();
+        let is_sparse = wanted.len() <= wanted_max && !part.has_gap();
+        self.part = Some((part, is_sparse.then_some(wanted)));
         Ok(())
     }
 }

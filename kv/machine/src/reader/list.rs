@@ -155,7 +155,7 @@ fn begin(
     limits: ListLimits,
     encoded_bytes: EncodedBytes,
 ) -> Result<Listed, OpError> {
-    let (count, piece) = (read.count(&range.keys)?, limits.piece);
+    let (count, piece) = (read.count(range)?, limits.piece);
     let bytes_max = if range.limit.is_some() { limits.page_bytes_max } else { usize::MAX };
     let mut first_piece: Vec<Found> = Vec::new();
     let (mut items, mut bytes, mut total_bytes) = (0, 0, 0);

@@ -1,7 +1,8 @@
 //! Reads values that are not among the recent changes.
 //!
-//! Keys that were written at about the same time share a block, and a page reads each of its blocks once. Pages bypass
-//! the [cache](super::value_cache): a list would fill it with values that are not read again.
+//! Keys that were written at about the same time share a block, and a page reads each of its blocks once. If the keys
+//! were written in another order, the rest of such a block belongs to other pages, and the block is
+//! [cached](super::value_cache) for them. A block that a page needs whole is not: a list would only fill the cache.
 
 use std::ops::ControlFlow;
 
@@ -12,6 +13,7 @@ use kv_api::{Item, ScanItem};
 use super::IndexedItem;
 use super::scan::Located;
 use super::store::{ReadError, Store};
+use super::value_cache::BlockId;
 use crate::error::KvError;
 use crate::tables::block::{Block, scan_changes};
 use crate::tables::record::{StoredChange, StoredValue, is_long};
@@ -86,8 +88,12 @@ impl Store {
 
     /// Sets the values of items that share a block, and whose numbers ascend.
     fn fill_from_block(&self, wanted: &[Wanted], items: &mut [ScanItem]) -> Result<(), ReadError> {
-        let stored = self.read_record(CHANGES, wanted[0].last)?;
-        let mut block = Block::parse(wanted[0].last, &stored)?;
+        let id = BlockId { generation: self.generation(), last: wanted[0].last };
+        let cached = self.values.get_block(id);
+        let is_cached = cached.is_some();
+        let stored = cached.map_or_else(|| self.read_record(CHANGES, id.last), Ok)?;
+        let mut block = Block::parse(id.last, &stored)?;
+        let is_mostly_unused = 2 * wanted.len() < block.members().bits.count_ones() as usize;
         // The caller has reserved memory for the values, so they must not keep a much larger block alive.
         let wanted_bytes: usize = wanted.iter().map(|wanted| wanted.indexed.value_bytes()).sum();
         let shares_block = wanted_bytes >= stored.len() / 8 * 7;
@@ -96,6 +102,9 @@ impl Store {
             let value = value_in(change, &items[*at].key, indexed)?;
             let value = if shares_block { stored.slice_ref(value) } else { Bytes::copy_from_slice(value) };
             items[*at].item.value = Data(value);
+        }
+        if is_mostly_unused && !is_cached {
+            self.values.insert_block(id, stored);
         }
         Ok(())
     }
@@ -206,12 +215,16 @@ mod tests {
         }
     }
 
-    /// Returns a machine whose tables have the keys 199 down to 0, each with a value of 1,000 such bytes.
     fn stored_keys() -> (KvMachine, Arc<CountingTables>) {
+        stored_in_order((0..200).rev())
+    }
+
+    /// Returns a machine whose tables have these keys, each with a value of 1,000 such bytes.
+    fn stored_in_order(keys: impl Iterator<Item = u8>) -> (KvMachine, Arc<CountingTables>) {
         let tables = Arc::new(CountingTables::default());
         let mut machine = KvMachine::open(tables.clone()).unwrap();
         machine.limit_recent_changes(0);
-        for (index, key) in (1..).map(LogIndex).zip((0..200_u8).rev()) {
+        for (index, key) in (1..).map(LogIndex).zip(keys) {
             let put = Command::Put { key: vec![key].into(), value: vec![key; 1000].into(), expect: Expect::Any };
             let payload = Payload::Command { id: RequestId::default(), data: put.encode().unwrap().into() };
             let entry = Entry { index, ballot: Ballot::ZERO, log_time: LogTime::default(), payload };
@@ -228,6 +241,19 @@ mod tests {
         let page = machine.reader().scan(&KeyRange::default(), ScanLimits::default()).unwrap();
         assert!(page.items.iter().map(|found| found.item.value[999]).eq(0..200));
         assert_eq!(tables.reads.load(Ordering::Relaxed), 200_usize.div_ceil(9));
+    }
+
+    #[test]
+    fn a_list_reads_each_block_once_in_whatever_order_its_keys_were_written() {
+        let (mut machine, tables) = stored_in_order((0..200_usize).map(|at| (at * 77 % 200).try_into().unwrap()));
+        machine.cache_values(1 << 20);
+        for first in (0..200).step_by(10) {
+            let keys = KeyRange::between(vec![first], vec![first + 10]);
+            let page = machine.reader().scan(&keys, ScanLimits::default()).unwrap();
+            assert!(page.items.iter().map(|found| found.item.value[999]).eq(first..first + 10));
+        }
+        // The last block has only two changes, so it is not cached.
+        assert_eq!(tables.reads.load(Ordering::Relaxed), 200 / 9 + 2);
     }
 
     #[test]

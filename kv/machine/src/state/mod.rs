@@ -9,6 +9,7 @@
 mod fetch;
 pub(crate) mod history;
 pub(crate) mod index;
+pub(crate) mod list_counts;
 mod load;
 pub(crate) mod owner;
 mod recent;

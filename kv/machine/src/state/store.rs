@@ -20,6 +20,7 @@ use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use super::history::blocks::Blocks;
 use super::history::sorted_keys::SortedKeys;
 use super::index::Index;
+use super::list_counts::ListCounts;
 use super::scan::{Located, Page, PageBuilder, ScanLimits};
 use super::summary::Summary;
 use super::value_cache::ValueCache;
@@ -37,6 +38,8 @@ pub(crate) struct Store {
     pub(crate) writes: WriteQueue,
     pub(crate) values: ValueCache,
     pub(crate) sorted_keys: SortedKeys,
+    pub(crate) list_counts: ListCounts,
+    generation: AtomicU64,
     /// Whether a reload has failed, and has left the state without its keys.
     lacks_index: AtomicBool,
     /// The summary from before the long write in progress, if any. No long write can begin while a reader holds this
@@ -81,6 +84,8 @@ impl Store {
             writes: WriteQueue::default(),
             values: ValueCache::default(),
             sorted_keys: SortedKeys::default(),
+            list_counts: ListCounts::default(),
+            generation: AtomicU64::new(0),
             lacks_index: AtomicBool::new(false),
             before_long_write: RwLock::new(None),
             wants_purge: AtomicBool::new(false),
@@ -98,6 +103,7 @@ impl Store {
         let progress = read_progress(&*self.tables)?;
         let reloaded = self.write_long(|old| {
             old.items = Index::default();
+            self.generation.fetch_add(1, Ordering::AcqRel);
             let loaded = State::load(&*self.tables, &progress, &|_| ());
             let (mut state, blocks) = loaded.inspect_err(|_| self.lacks_index.store(true, Ordering::Release))?;
             state.change_log.limit(old.change_log.bytes_max());
@@ -107,6 +113,12 @@ impl Store {
         });
         self.sorted_keys.clear();
         reloaded
+    }
+
+    /// Returns the number of reloads. What was derived from the tables or the state is valid only in the generation that
+    /// was current before they were read.
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Acquire)
     }
 
     /// Locks the state for reading. Drop the guard before calling any other method of the store: a waiting writer

@@ -30,8 +30,11 @@ pub(crate) struct Part {
     first: u64,
     keys: Vec<u8>,
     changes: Vec<Listed>,
-    /// The positions in `changes`, in the order of the keys.
-    sorted: Vec<usize>,
+    /// The length of the prefix that all keys share.
+    shared_bytes: usize,
+    /// The [head](Part::head) and the position of each change, in the order of the keys. A search mostly compares
+    /// heads, and so has few cache misses.
+    sorted: Vec<(u64, usize)>,
     bytes: u64,
 }
 
@@ -52,10 +55,34 @@ impl Part {
         &self.keys[self.changes[at].key.clone()]
     }
 
+    /// Returns the eight bytes of a key after the shared prefix, padded with zeros, as a number that sorts like them.
+    fn head(&self, key: &[u8]) -> u64 {
+        let (mut head, rest) = ([0; 8], &key[self.shared_bytes..]);
+        head.iter_mut().zip(rest).for_each(|(byte, of_key)| *byte = *of_key);
+        u64::from_be_bytes(head)
+    }
+
+    fn sort(&mut self) {
+        let keys = || (0..self.changes.len()).map(|at| self.key(at));
+        let (lowest, highest) = (keys().min().unwrap_or_default(), keys().max().unwrap_or_default());
+        self.shared_bytes = lowest.iter().zip(highest).take_while(|(one, other)| one == other).count();
+        let mut sorted: Vec<_> = (0..self.changes.len()).map(|at| (self.head(self.key(at)), at)).collect();
+        sorted.sort_unstable_by(|one, other| one.0.cmp(&other.0).then_with(|| self.key(one.1).cmp(self.key(other.1))));
+        self.sorted = sorted;
+        self.keys.shrink_to_fit();
+    }
+
     /// Returns the numbers of the changes in a range of keys, in no order.
-    pub(crate) fn numbers_in(&self, range: &KeyRange) -> impl ExactSizeIterator<Item = u64> {
-        let from = &self.sorted[self.sorted.partition_point(|at| self.key(*at) < &range.start[..])..];
-        from[..from.partition_point(|at| range.contains(self.key(*at)))].iter().map(|at| self.first + *at as u64)
+    pub(crate) fn numbers_in(&self, range: &KeyRange) -> impl Iterator<Item = u64> {
+        let (start, shared) = (&range.start[..], &self.keys[..self.shared_bytes]);
+        let before = if start.starts_with(shared) {
+            let head = self.head(start);
+            self.sorted.partition_point(|(other, at)| *other < head || (*other == head && self.key(*at) < start))
+        } else {
+            usize::from(start > shared) * self.sorted.len()
+        };
+        let found = self.sorted[before..].iter().take_while(|(_, at)| range.contains(self.key(*at)));
+        found.map(|(_, at)| self.first + *at as u64)
     }
 
     /// Returns the first and the last revision of some changes, and their size. The range must not be empty.
@@ -98,10 +125,8 @@ impl SortedKeys {
         }
         let mut part = Part { first, ..Part::default() };
         read(&mut part)?;
-        let mut sorted: Vec<usize> = (0..part.changes.len()).collect();
-        sorted.sort_unstable_by_key(|at| part.key(*at));
-        part.keys.shrink_to_fit();
-        let part = Arc::new(Part { sorted, ..part });
+        part.sort();
+        let part = Arc::new(part);
         kept.push_back(part.clone());
         while kept.len() > 1 && kept.iter().map(|part| part.memory_bytes()).sum::<usize>() > KEPT_BYTES_MAX {
             kept.pop_front();
@@ -112,5 +137,31 @@ impl SortedKeys {
     /// Forgets all parts. New tables may have had another history.
     pub(crate) fn clear(&self) {
         self.0.lock().clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// Generates keys that often share a prefix, a head, or differ only in trailing zeros.
+    fn key() -> impl Strategy<Value = Vec<u8>> {
+        (prop_oneof![8 => Just(3), 1 => Just(12), 1 => 0..3_usize], vec(0..3_u8, 0..3))
+            .prop_map(|(shared, rest)| [vec![1; shared], rest].concat())
+    }
+
+    proptest! {
+        #[test]
+        fn a_search_finds_exactly_the_keys_of_its_range(keys in vec(key(), 0..8), start in key(), end in key()) {
+            let (mut part, range) = (Part::default(), KeyRange::between(start, end));
+            keys.iter().for_each(|key| part.push(1, key, 0));
+            part.sort();
+            let mut found: Vec<u64> = part.numbers_in(&range).collect();
+            found.sort_unstable();
+            prop_assert_eq!(found, (0..).zip(&keys).filter(|(_, key)| range.contains(key)).map(|(at, _)| at).collect::<Vec<u64>>());
+        }
     }
 }

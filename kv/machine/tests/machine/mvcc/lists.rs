@@ -65,6 +65,28 @@ fn a_page_and_its_count_visit_neither_the_other_keys_nor_the_later_changes() {
 }
 
 #[test]
+fn the_later_pages_of_a_list_do_not_visit_the_keys_that_were_created_or_deleted_beyond_them() {
+    let mut kv = TestKv::new();
+    let revision = write_all(&mut kv, (0..3000).map(|number| put(&key(2 * number), "old")));
+    let count_from = |kv: &TestKv, first: usize, revision: i64, keys_max: usize| {
+        let range = Range { keys: KeyRange::between(key(2 * first), "l"), ..range(revision, Some(50)) };
+        let listed = list(kv, &range, ListLimits { work_bytes_max: keys_max * KEY_WORK_BYTES, ..LIMITS });
+        let Ok(Listed::Whole(Reply { outcome: Outcome::Range { count, .. }, .. })) = listed else { panic!("{first}") };
+        count as usize
+    };
+    // Two lists begin, and the second stays behind the first.
+    assert_eq!([0, 0].map(|first| count_from(&kv, first, 0, 500)), [3000; 2]);
+    write_all(&mut kv, (0..3000).map(|number| put(&key(2 * number + 1), "new")));
+    write_all(&mut kv, (0..3000).step_by(10).map(|number| delete(KeyRange::key(key(2 * number)))));
+    for page in 1..60 {
+        for first in [50 * page, 20 * page] {
+            assert_eq!(count_from(&kv, first, revision, 1000), 3000 - first);
+        }
+    }
+    assert_eq!(count_from(&kv, 2000, revision + 3000, 10_000), 2000, "another revision has its own count");
+}
+
+#[test]
 fn the_pieces_of_a_large_range_show_one_revision_while_keys_change() {
     let mut kv = TestKv::new();
     write_all(&mut kv, (0..1000).map(|number| put(&key(2 * number), &"v".repeat(5 * number))));
