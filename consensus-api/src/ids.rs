@@ -111,6 +111,18 @@ impl StoreId {
     /// The store of a learner that was added before its node joined. No real store has this id, so no node can connect
     /// as that member.
     pub const NONE: StoreId = StoreId(0);
+    const TIME_MASK: u128 = (1 << 56) - 1;
+
+    /// Returns an id that has the time of the store's creation, in microseconds since 1970, in its lowest 56 bits.
+    pub fn with_time(random: u128, unix_us: u64) -> StoreId {
+        StoreId(random & !StoreId::TIME_MASK | u128::from(unix_us) & StoreId::TIME_MASK)
+    }
+
+    /// Returns the time of an id that was made by [`StoreId::with_time`], as the ids of stores on disk are.
+    pub fn unix_us(self) -> u64 {
+        // The cast is exact: the mask has 56 bits.
+        (self.0 & StoreId::TIME_MASK) as u64
+    }
 }
 
 impl fmt::Display for StoreId {

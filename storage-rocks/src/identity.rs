@@ -57,13 +57,14 @@ pub(crate) fn with_users(path: &Path, bytes: &[u8]) -> Result<(StoreIdent, bool)
     decode("the identity", &ident.0)
 }
 
-/// Generates a store id from the system's random source.
+/// Generates a store id from the system's random source and its clock.
 pub(crate) fn random_store_id() -> Result<StoreId, StorageError> {
     const SOURCE: &str = "/dev/urandom";
     let mut bytes = [0; 16];
     let read = File::open(SOURCE).and_then(|mut source| source.read_exact(&mut bytes));
     read.map_err(StorageError::io("read random bytes from", SOURCE))?;
-    Ok(StoreId(u128::from_be_bytes(bytes)))
+    let unix_us = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros();
+    Ok(StoreId::with_time(u128::from_be_bytes(bytes), unix_us.try_into().unwrap_or(0)))
 }
 
 #[cfg(test)]

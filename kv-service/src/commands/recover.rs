@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use consensus_api::{InitialCluster, LogIndex, LogStore, Member, StateMachine, Store, StoreIdent};
 use kv_cli::commands::output;
-use kv_machine::{KvError, KvMachine, RESTORED_REVISIONS_SKIPPED, read_applied, schema};
+use kv_machine::{KvError, KvMachine, read_applied, schema};
 use quorate::successor_cluster;
 
 use super::log_tail::LogTail;
@@ -58,7 +58,7 @@ pub(crate) fn run(arguments: &RecoverArgs) -> Result<(), ServiceError> {
     output::line(&format!(
         "node {node} is the only member of the new cluster {cluster}\n\
          next: start it with --engine {engine}, without --peer and --write-quorum; then add blank nodes with --join\n\
-         all sessions have ended, and revisions continue {RESTORED_REVISIONS_SKIPPED} higher: clients must connect and \
+         all sessions have ended, and revisions continue far higher: clients must connect and \
          read their keys again"
     ))?;
     Ok(())

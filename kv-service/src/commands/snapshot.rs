@@ -22,7 +22,7 @@ use kv_cli::commands::display::hex;
 use kv_cli::commands::output;
 use kv_client::HttpClient;
 use kv_client::protocol::{Consistency, SnapshotReply};
-use kv_machine::{RESTORED_REVISIONS_SKIPPED, read_applied, schema};
+use kv_machine::{read_applied, schema};
 use serde_json::json;
 
 use super::backup_retention::origin_of;
@@ -225,7 +225,7 @@ fn restore(arguments: &RestoreArgs) -> Result<(), ServiceError> {
         "{dir}: node {id} of a new cluster under {engine}, from index {index}, id {}\n\
          next: restore the other nodes from the same file, each with its own --id and --data-dir; then start each with\n  \
          kv-service --engine {engine} --id {id} --data-dir {dir} --listen HOST:PORT --peer ID=HOST:PORT for each other one\n\
-         revisions continue {RESTORED_REVISIONS_SKIPPED} higher: clients of the old cluster must read their keys again before \
+         revisions continue far higher: clients of the old cluster must read their keys again before \
          they watch",
         snapshot.id
     );

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use consensus_api::{ClusterId, StateMachine, StoreIdent};
+use consensus_api::{Ballot, ClusterId, Membership, StateMachine, StoreIdent};
 use kv_core::certificates::Certificates;
 use kv_core::memory::Share;
 use kv_core::metrics::{Counts, CountsSource};
@@ -38,8 +38,11 @@ pub(super) fn start<S: NodeStore>(
     };
     let mut machine = KvMachine::open_with_progress(store.tables(), &report)?;
     progress.send_replace("this node is reading its log; retry later".to_owned());
-    if machine.applied().map_err(KvError::from)?.membership.is_none() {
-        machine.bootstrap(Arc::new(ready.founders().clone()))?;
+    let applied = machine.applied().map_err(KvError::from)?;
+    // Until the first entry is applied, a crash may have interrupted the bootstrap.
+    if applied.position.ballot == Ballot::ZERO {
+        let founders = applied.membership.map_or_else(|| Arc::new(ready.founders().clone()), |members| members.latest);
+        machine.bootstrap_at(founders.clone(), restored_unix_us(&founders))?;
     }
     machine.on_new_revision(Box::new(revisions.announcer()));
     machine.limit_recent_changes(config.memory.bytes(Share::RecentChanges));
@@ -90,4 +93,13 @@ fn counts(node: &Node, store: Arc<impl NodeStore>, transport: Arc<QuicTransport>
         dropped_log_lines: telemetry::dropped_lines(),
         ..Counts::default()
     })
+}
+
+/// Returns the time at which a cluster was restored, on which its founders agree. Each founder has restored the backup to
+/// a new store, whose id has the time. Only `recover` keeps a store, and it has one founder.
+fn restored_unix_us(founders: &Membership) -> u64 {
+    if founders.members.len() == 1 {
+        return std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros().try_into().unwrap_or(0);
+    }
+    founders.members.values().map(|founder| founder.store.unix_us()).max().unwrap_or(0)
 }

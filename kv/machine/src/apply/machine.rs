@@ -33,6 +33,7 @@ use super::fast_path;
 use crate::auth::{AUTH_CHANGED_REPLY, AuthState, EntryContent};
 use crate::error::KvError;
 use crate::reader::KvReader;
+use crate::restore::restored_revision;
 use crate::sessions::{Sessions, session_store};
 use crate::state::history::purge::Purge;
 use crate::state::history::retention::HistoryRetention;
@@ -187,21 +188,45 @@ impl KvMachine {
         self.on_new_revision = callback;
     }
 
+    /// Works like [`KvMachine::bootstrap_at`] without a clock.
+    ///
+    /// # Errors
+    /// The errors of that function.
+    pub fn bootstrap(&mut self, membership: Arc<Membership>) -> Result<(), KvError> {
+        self.bootstrap_at(membership, 0)
+    }
+
     /// Durably sets the initial members of a blank machine, or of one after
-    /// [`strip_cluster_state`](crate::strip_cluster_state). Repeating the call with the same members does nothing.
+    /// [`strip_cluster_state`](crate::strip_cluster_state). After a crash, repeat the call with the same members.
+    ///
+    /// A stripped machine continues at a revision that follows from `unix_us`, the time of the restore in microseconds
+    /// since 1970. All founders must pass the same time. Its sessions and leases then end as if they had expired, and
+    /// their keys are deleted, at one revision for each owner that has keys: no lock may outlive its holder. Late clients
+    /// of the old cluster get [`Reply::SessionExpired`](crate::Reply::SessionExpired).
     ///
     /// # Errors
     /// [`KvError::AlreadyBootstrapped`] if the machine has other members, or has applied entries without any.
-    pub fn bootstrap(&mut self, membership: Arc<Membership>) -> Result<(), KvError> {
+    pub fn bootstrap_at(&mut self, membership: Arc<Membership>, unix_us: u64) -> Result<(), KvError> {
         let initial = AppliedMembership::initial(membership);
+        // Entries never have ballot zero.
+        let has_applied = self.applied.position.ballot != Ballot::ZERO;
         match &self.applied.membership {
-            Some(current) if *current == initial => return Ok(()),
-            // Entries never have ballot zero, so this log has applied nothing yet.
-            None if self.applied.position.ballot == Ballot::ZERO => {}
+            Some(current) if *current == initial && has_applied => return Ok(()),
+            Some(current) if *current == initial => {}
+            None if !has_applied => {
+                // One write has the members and the revision, so a repeated call does not skip revisions again.
+                let mut state = self.store.write();
+                if self.applied.position.index > LogIndex::ZERO {
+                    state.revision = restored_revision(state.revision, unix_us);
+                }
+                (self.applied.membership, state.membership) = (Some(initial.clone()), Some(initial));
+            }
             _ => return Err(KvError::AlreadyBootstrapped),
         }
-        self.applied.membership = Some(initial.clone());
-        self.store.write().membership = Some(initial);
+        let (store, sessions) = (self.store.clone(), self.sessions.clone());
+        while Executor::new(&store, &mut sessions.lock()).end_sessions(self.applied.log_time) {
+            self.queue_write()?;
+        }
         self.write_durably()
     }
 
@@ -226,15 +251,8 @@ impl KvMachine {
         self.write_durably()
     }
 
-    /// Removes the cluster-specific state: the members, the last entry's ballot, and the sessions, which end as if they
-    /// had expired. Advances the revision by `revisions_skipped`.
-    pub(crate) fn strip_cluster_state(&mut self, revisions_skipped: u64) -> Result<(), KvError> {
-        // Skip revisions first, because ending the sessions uses revisions too.
-        self.store.write().revision += revisions_skipped;
-        let (store, sessions) = (self.store.clone(), self.sessions.clone());
-        while Executor::new(&store, &mut sessions.lock()).end_sessions(self.applied.log_time) {
-            self.queue_write()?;
-        }
+    /// See [`strip_cluster_state`](crate::strip_cluster_state).
+    pub(crate) fn strip_cluster_state(&mut self) -> Result<(), KvError> {
         // The filter describes the processes of the old cluster.
         self.applied.duplicates = DuplicateFilter::default();
         self.applied.position.ballot = Ballot::ZERO;
@@ -414,7 +432,8 @@ impl StateMachine for KvMachine {
     }
 }
 
-/// Reads the applied state of the tables, which is the state that a snapshot of them covers.
+/// Reads the applied state of the tables, which is the state that a snapshot of them covers. It has several records, so
+/// pass a [view](Tables::view) if the tables may be written meanwhile.
 ///
 /// # Errors
 /// If the tables cannot be read or are damaged.

@@ -3,7 +3,7 @@
 use consensus_api::StateMachine;
 use kv_machine::{
     Change, Changes, Command, Expect, Item, KeyRange, Operation, RESTORED_REVISIONS_SKIPPED, Reply, Request,
-    SESSION_KEYS_MAX, ScanLimits, SessionLimit, Txn, strip_cluster_state,
+    SESSION_KEYS_MAX, ScanLimits, SessionLimit, Txn,
 };
 
 use crate::test_kv::{TestKv, append, data, id, item, open, put, tag, unconditional};
@@ -177,14 +177,12 @@ fn expired_sessions_reject_requests_even_before_they_are_removed() {
 }
 
 #[test]
-fn stripping_the_cluster_state_ends_all_sessions_and_deletes_their_keys() {
+fn a_restore_ends_all_sessions_and_deletes_their_keys() {
     let mut kv = kv();
     kv.put("stays", "x");
     kv.request(tag(1, 1, 0), ephemeral("a", "x"));
     kv.request(tag(2, 1, 0), ephemeral("b", "x"));
-    strip_cluster_state(kv.tables.clone()).unwrap();
-    kv.tables.crash(0);
-    let mut kv = kv.restart();
+    let mut kv = kv.restore();
     assert_eq!((kv.item("a"), kv.item("b"), kv.value("stays")), (None, None, Some(data("x"))));
     let last = RESTORED_REVISIONS_SKIPPED + 3;
     assert_eq!((kv.machine.tick_interval(), kv.machine.revision()), (None, last + 2));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use consensus_api::{Ballot, LogTime, NodeId, StateMachine};
 use kv_machine::mvcc::{self, EventQuery, LEASE_TTL_S_MAX, LeaseCommand, LeaseId, Op, Outcome, Put, Rejection, Txn};
-use kv_machine::{Command, Expect, KeyRange, LEASE_KEYS_MAX, Reply, strip_cluster_state};
+use kv_machine::{Command, Expect, KeyRange, LEASE_KEYS_MAX, Reply};
 
 use crate::test_kv::{TestKv, append, data, put, tag};
 
@@ -167,8 +167,7 @@ fn lease_state_does_not_depend_on_when_the_tables_are_written() {
 fn a_restored_cluster_has_no_leases() {
     let mut kv = two_leases();
     kv.put("kept", "v");
-    strip_cluster_state(kv.tables.clone()).unwrap();
-    let reader = kv.restart().reader();
+    let reader = kv.restore().reader();
     assert_eq!((reader.leases(), reader.key_count()), (vec![], 1));
 }
 

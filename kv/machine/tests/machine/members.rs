@@ -71,6 +71,20 @@ fn stripping_the_cluster_state_keeps_the_data_and_allows_another_bootstrap() {
 }
 
 #[test]
+fn a_repeated_bootstrap_skips_no_further_revisions() {
+    let mut kv = TestKv::new();
+    kv.put("k", "in the backup");
+    strip_cluster_state(kv.tables.clone()).unwrap();
+    let mut revisions = Vec::new();
+    for unix_us in [1_800_000_000_000_000, 1_900_000_000_000_000] {
+        kv = kv.restart();
+        kv.machine.bootstrap_at(voters([1]), unix_us).unwrap();
+        revisions.push(kv.machine.revision());
+    }
+    assert_eq!(revisions, [32_774_400_000_000; 2]);
+}
+
+#[test]
 fn a_restored_cluster_refuses_to_watch_from_later_revisions_of_the_old_one() {
     let mut kv = TestKv::new();
     kv.put("k", "in the backup");

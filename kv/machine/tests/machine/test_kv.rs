@@ -56,6 +56,15 @@ impl TestKv {
         TestKv { machine: open_machine(&self.tables, self.memory), ..self }
     }
 
+    /// Makes the machine the founder of a new cluster, as a restore without a clock does.
+    pub(crate) fn restore(self) -> TestKv {
+        kv_machine::strip_cluster_state(self.tables.clone()).unwrap();
+        let mut kv = self.restart();
+        kv.machine.bootstrap(voters([1])).unwrap();
+        kv.tables.crash(0);
+        kv.restart()
+    }
+
     pub(crate) fn applied_index(&self) -> LogIndex {
         self.machine.applied().unwrap().position.index
     }

@@ -1,7 +1,7 @@
 //! Watches that lag skip the changes of other keys, and lose none of their own.
 
 use consensus_api::SeededRandom;
-use kv_machine::{Change, ChangePosition, Changes, ScanLimits, strip_cluster_state};
+use kv_machine::{Change, ChangePosition, Changes, ScanLimits};
 
 use super::*;
 
@@ -74,8 +74,7 @@ fn lagging_watches_get_their_changes_from_the_tables_and_from_memory() {
 fn lagging_watches_end_at_the_revisions_that_a_restore_skips() {
     let mut kv = TestKv::new();
     fill(&mut kv, REVISIONS);
-    strip_cluster_state(kv.tables.clone()).unwrap();
-    let mut kv = kv.restart();
+    let mut kv = kv.restore();
     fill(&mut kv, 1000);
     assert_watches_are_complete(&kv);
 }
