@@ -500,6 +500,9 @@ pub enum Rejection {
         /// The maximum number of keys.
         limit: u64,
     },
+    /// The [`Permit`](crate::Permit) of the request has ended.
+    #[error("the caller has lost the permission for this request while it waited; repeat it as an admin")]
+    NotPermitted,
 }
 
 /// A range of entries that the engine needs and no longer caches.

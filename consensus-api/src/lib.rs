@@ -99,7 +99,8 @@ pub use random::SeededRandom;
 pub use read_mode::ReadMode;
 pub use record::{RECORD_ENTRIES_MAX, Record, records};
 pub use replicated_log::{
-    Applied, Event, EventStream, ReplicaStatus, ReplicatedLog, RequestError, Stalls, StatusPredicate,
+    Applied, Event, EventStream, Permit, ReplicaStatus, ReplicatedLog, RequestError, Stalls, StatusPredicate,
+    Unconditional,
 };
 pub use snapshot::{SnapshotFile, SnapshotId, SnapshotManifest, SnapshotStore};
 pub use state_machine::{AppliedState, DigestTask, EntryAction, StateMachine, TableWriter, WriteTask};

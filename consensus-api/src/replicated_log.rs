@@ -13,6 +13,27 @@ use crate::ids::{EngineName, Era, LogIndex, NodeId};
 use crate::membership::{AppliedMembership, Membership};
 use crate::read_mode::ReadMode;
 
+/// The authorization of a request that may wait for minutes, and is sent to the leader several times.
+#[async_trait]
+pub trait Permit: Sync {
+    /// Decides whether the request may be sent now.
+    ///
+    /// # Errors
+    /// [`Rejection::NotPermitted`] ends the request. After [`Rejection::NotReady`] the permit is asked again.
+    async fn check(&self) -> Result<(), Rejection>;
+}
+
+/// A [`Permit`] that never ends.
+#[derive(Clone, Copy, Debug)]
+pub struct Unconditional;
+
+#[async_trait]
+impl Permit for Unconditional {
+    async fn check(&self) -> Result<(), Rejection> {
+        Ok(())
+    }
+}
+
 /// The result of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
@@ -168,7 +189,17 @@ pub trait ReplicatedLog: Send + Sync {
     /// Waits up to `timeout` for an election, another change, or a lagging learner, but only a few seconds for a
     /// majority of the new voters to respond ([`Rejection::NoLiveMajority`]). After an error, steps that were already
     /// taken stay in effect: check the members before you retry.
-    async fn change_membership(&self, target: Arc<Membership>, timeout: Duration) -> Result<LogIndex, RequestError>;
+    async fn change_membership(&self, target: Arc<Membership>, timeout: Duration) -> Result<LogIndex, RequestError> {
+        self.change_membership_while(&Unconditional, target, timeout).await
+    }
+
+    /// Works like [`change_membership`](Self::change_membership), and checks `permit` before each attempt at a step.
+    async fn change_membership_while(
+        &self,
+        permit: &dyn Permit,
+        target: Arc<Membership>,
+        timeout: Duration,
+    ) -> Result<LogIndex, RequestError>;
 
     /// Transfers leadership to `to`, or to the most up-to-date other voter. Returns once the new leader is known here.
     /// Other requests wait in the meantime. If the transfer times out, the old leader continues
@@ -181,7 +212,17 @@ pub trait ReplicatedLog: Send + Sync {
     ///
     /// # Errors
     /// [`Rejection::Unsupported`] unless the replica runs an `engine_core::Switchable` that includes `to`.
-    async fn switch_engine(&self, to: EngineName, timeout: Duration) -> Result<Era, RequestError>;
+    async fn switch_engine(&self, to: EngineName, timeout: Duration) -> Result<Era, RequestError> {
+        self.switch_engine_while(&Unconditional, to, timeout).await
+    }
+
+    /// Works like [`switch_engine`](Self::switch_engine), and checks `permit` before each attempt.
+    async fn switch_engine_while(
+        &self,
+        permit: &dyn Permit,
+        to: EngineName,
+        timeout: Duration,
+    ) -> Result<Era, RequestError>;
 
     /// Starts an election at this node.
     async fn campaign(&self) -> Result<(), RequestError>;

@@ -17,8 +17,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_api::{
-    Applied, AppliedMembership, EngineName, EngineSet, Era, Event, EventStream, LogIndex, Membership, NodeId, ReadMode,
-    Rejection, ReplicaStatus, ReplicatedLog, RequestError, RequestId, RoleChange, StatusPredicate,
+    Applied, AppliedMembership, EngineName, EngineSet, Era, Event, EventStream, LogIndex, Membership, NodeId, Permit,
+    ReadMode, Rejection, ReplicaStatus, ReplicatedLog, RequestError, RequestId, RoleChange, StatusPredicate,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout_at};
@@ -361,16 +361,26 @@ impl ReplicatedLog for Replica {
         self.shared.applied_membership.lock().clone()
     }
 
-    async fn change_membership(&self, target: Arc<Membership>, timeout: Duration) -> Result<LogIndex, RequestError> {
-        self.change_to(&target, Instant::now() + timeout).await
+    async fn change_membership_while(
+        &self,
+        permit: &dyn Permit,
+        target: Arc<Membership>,
+        timeout: Duration,
+    ) -> Result<LogIndex, RequestError> {
+        self.change_to(&target, permit, Instant::now() + timeout).await
     }
 
     async fn transfer_leadership(&self, to: Option<NodeId>, timeout: Duration) -> Result<(), RequestError> {
         self.transfer(to, Instant::now() + timeout).await
     }
 
-    async fn switch_engine(&self, to: EngineName, timeout: Duration) -> Result<Era, RequestError> {
-        self.switch_to(to, Instant::now() + timeout).await
+    async fn switch_engine_while(
+        &self,
+        permit: &dyn Permit,
+        to: EngineName,
+        timeout: Duration,
+    ) -> Result<Era, RequestError> {
+        self.switch_to(to, permit, Instant::now() + timeout).await
     }
 
     async fn campaign(&self) -> Result<(), RequestError> {

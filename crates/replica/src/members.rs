@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::{
-    AppliedMembership, MemberChange, MemberError, ReadMode, Rejection, ReplicaStatus, ReplicatedLog, RequestError,
-    membership_change,
+    AppliedMembership, MemberChange, MemberError, Permit, ReadMode, Rejection, ReplicaStatus, ReplicatedLog,
+    RequestError, Unconditional, membership_change,
 };
 use tokio::time::{Instant, timeout_at};
 
@@ -70,10 +70,18 @@ impl<'a> StableMembers<'a> {
     /// # Errors
     /// [`ChangeError::Member`], or the errors of [`ReplicatedLog::change_membership`].
     pub async fn change(self, changes: &[MemberChange]) -> Result<(), ChangeError> {
+        self.change_while(&Unconditional, changes).await
+    }
+
+    /// Works like [`StableMembers::change`], and checks `permit` before each step.
+    ///
+    /// # Errors
+    /// The errors of that function, or the rejection of the permit.
+    pub async fn change_while(self, permit: &dyn Permit, changes: &[MemberChange]) -> Result<(), ChangeError> {
         let (current, target) = (&self.applied.latest, self.applied.with_changes(changes)?);
         if !target.same_members(current) {
             membership_change::check(current, &target).map_err(RequestError::from)?;
-            self.log.change_membership(Arc::new(target), time_until(self.deadline)).await?;
+            self.log.change_membership_while(permit, Arc::new(target), time_until(self.deadline)).await?;
         }
         Ok(())
     }

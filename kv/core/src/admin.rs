@@ -2,7 +2,7 @@
 //!
 //! The caller checks the admin role with [`Auth::authorize_audited`] first, because only a front end can describe its
 //! request for the audit log. Membership changes and engine switches can wait a long time, so they check the role again
-//! before they act.
+//! before each step.
 
 mod backup;
 mod member_request;

@@ -10,6 +10,7 @@
 //! permissions themselves. Before a multi-version read the front end must call [`Auth::authorize`], and before an
 //! administrative request [`Auth::authorize_audited`].
 
+mod admin_permit;
 mod audit;
 mod caller;
 mod changes;
@@ -35,6 +36,7 @@ use crate::fairness::Account;
 use passwords::Passwords;
 use permissions::Enforcement;
 
+pub(crate) use admin_permit::AdminPermit;
 pub use audit::AuditLine;
 pub use caller::Caller;
 pub use login::LoginError;

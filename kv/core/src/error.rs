@@ -202,6 +202,7 @@ fn code_of(rejection: &Rejection) -> ErrorCode {
             ErrorCode::BadInput
         }
         Rejection::MembershipChanged { .. } => ErrorCode::MembersChanged,
+        Rejection::NotPermitted => ErrorCode::Forbidden,
         Rejection::ChangePending => ErrorCode::ChangePending,
         Rejection::NoLiveMajority { .. } => ErrorCode::NoLiveMajority,
         Rejection::LearnerLags { .. } => ErrorCode::LearnerLags,

@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_api::{
     Applied, AppliedMembership, Ballot, ClusterId, Data, EngineInfo, EngineName, EngineSet, EngineStatus, Entry, Era,
-    EventStream, InitialCluster, LogIndex, LogTime, Member, Membership, NodeId, Payload, ReadMode, Rejection,
+    EventStream, InitialCluster, LogIndex, LogTime, Member, Membership, NodeId, Payload, Permit, ReadMode, Rejection,
     ReplicaStatus, ReplicatedLog, RequestError, RequestId, Role, StateMachine, StatusPredicate, StoreId, VOID_REPLY,
 };
 use kv_api::protocol::MembersReply;
@@ -339,7 +339,13 @@ impl ReplicatedLog for FakeLog {
         self.kv.membership()
     }
 
-    async fn change_membership(&self, target: Arc<Membership>, timeout: Duration) -> Result<LogIndex, RequestError> {
+    async fn change_membership_while(
+        &self,
+        permit: &dyn Permit,
+        target: Arc<Membership>,
+        timeout: Duration,
+    ) -> Result<LogIndex, RequestError> {
+        permit.check().await?;
         self.changes.lock().push((target.clone(), timeout));
         if let Some(error) = self.change_failure.lock().take() {
             return Err(error);
@@ -365,7 +371,8 @@ impl ReplicatedLog for FakeLog {
         Ok(())
     }
 
-    async fn switch_engine(&self, to: EngineName, _: Duration) -> Result<Era, RequestError> {
+    async fn switch_engine_while(&self, permit: &dyn Permit, to: EngineName, _: Duration) -> Result<Era, RequestError> {
+        permit.check().await?;
         if let Some(error) = self.change_failure.lock().take() {
             return Err(error);
         }

@@ -16,7 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::{
-    Applied, LogIndex, Membership, ReadMode, Rejection, ReplicatedLog, RequestError, VOID_REPLY, membership_change,
+    Applied, LogIndex, Membership, Permit, ReadMode, Rejection, ReplicatedLog, RequestError, RequestId, VOID_REPLY,
+    membership_change,
 };
 use tokio::time::{Instant, timeout_at};
 
@@ -57,7 +58,12 @@ enum StepOutcome {
 
 impl Replica {
     /// Returns once the members of `target` are in force at this node, with an index that it has applied by then.
-    pub(crate) async fn change_to(&self, target: &Membership, deadline: Instant) -> Result<LogIndex, RequestError> {
+    pub(crate) async fn change_to(
+        &self,
+        target: &Membership,
+        permit: &dyn Permit,
+        deadline: Instant,
+    ) -> Result<LogIndex, RequestError> {
         let mut state = ChangeState::new(target.version, deadline);
         if self.current_version() < state.version {
             self.catch_up(&state).await?;
@@ -68,7 +74,7 @@ impl Replica {
             let current = self.stable_members(&mut state).await?;
             let Some(step) = membership_change::next_step(&current, target) else { return Ok(self.applied_index()) };
             let sent_at = Instant::now();
-            match self.request_step(&step, &state).await? {
+            match self.request_step(&step, permit, &state).await? {
                 StepOutcome::Applied => {
                     // Each step raises the version by one. The last may raise it by two; anything beyond that follows
                     // the target.
@@ -143,10 +149,15 @@ impl Replica {
     }
 
     /// Requests one step from the leader.
-    async fn request_step(&self, step: &Membership, state: &ChangeState) -> Result<StepOutcome, RequestError> {
+    async fn request_step(
+        &self,
+        step: &Membership,
+        permit: &dyn Permit,
+        state: &ChangeState,
+    ) -> Result<StepOutcome, RequestError> {
         let target = Arc::new(step.clone());
         let request = |id| Request::ChangeMembership { id, target: target.clone() };
-        let response = match self.request_leader(state.deadline, self.attempt_timeout, Awaits::Entry, request).await {
+        let response = match self.request_if_permitted(permit, state.deadline, request).await {
             Err(RequestError::Rejected(reason)) => Some(Response::Rejected(reason)),
             other => other?,
         };
@@ -164,6 +175,17 @@ impl Replica {
             Some(Response::Unknown) | None if Instant::now() < state.deadline => StepOutcome::Unknown,
             other => return Err(self.unexpected(other, state.since)),
         })
+    }
+
+    /// Sends a request for an entry to the leader, unless the permit rejects it.
+    pub(super) async fn request_if_permitted(
+        &self,
+        permit: &dyn Permit,
+        deadline: Instant,
+        request: impl Fn(RequestId) -> Request + Sync,
+    ) -> Result<Option<Response>, RequestError> {
+        permit.check().await?;
+        self.request_leader(deadline, self.attempt_timeout, Awaits::Entry, &request).await
     }
 
     fn current_version(&self) -> u64 {
@@ -241,7 +263,7 @@ fn is_temporary(reason: &Rejection) -> bool {
 mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-    use consensus_api::{NodeId, RequestId, StoreId};
+    use consensus_api::{NodeId, StoreId};
 
     use super::*;
     use crate::handle::test_harness::{ATTEMPT, Harness, led_by, members};
@@ -303,6 +325,30 @@ mod tests {
             assert_eq!(*harness.apply_next().await, members(1, &[1, 2, 3, 4], &[]));
         });
         assert_eq!(done, Ok(LogIndex(2)));
+    }
+
+    /// A permit that gives these decisions, the last one first.
+    struct Decisions(parking_lot::Mutex<Vec<Result<(), Rejection>>>);
+
+    #[async_trait::async_trait]
+    impl Permit for Decisions {
+        async fn check(&self) -> Result<(), Rejection> {
+            self.0.lock().pop().unwrap()
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_promotion_that_waits_for_its_learner_ends_with_its_permit() {
+        let harness = Harness::new();
+        let permit = Decisions(vec![Err(Rejection::NotPermitted), Ok(()), Err(Rejection::NotReady), Ok(())].into());
+        let target = Arc::new(members(0, &[1, 2, 3, 4], &[]));
+        let (done, ()) =
+            tokio::join!(harness.replica.change_membership_while(&permit, target, Duration::from_secs(60)), async {
+                harness.apply_next().await;
+                harness.reject_next(lags(5000)).await;
+            });
+        assert_eq!(done, Err(Rejection::NotPermitted.into()));
+        assert!(harness.has_no_request());
     }
 
     #[tokio::test]

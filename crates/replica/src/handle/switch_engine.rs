@@ -2,20 +2,25 @@
 //!
 //! The request names the engine, and changes nothing if that engine is already running. So it is safe to retry.
 
-use consensus_api::{EngineName, Era, Rejection, RequestError, VOID_REPLY};
+use consensus_api::{EngineName, Era, Permit, Rejection, RequestError, VOID_REPLY};
 use tokio::time::Instant;
 
 use crate::driver::Request;
 use crate::handle::{RETRY_PAUSE, Replica};
-use crate::pending::{Awaits, Response};
+use crate::pending::Response;
 
 impl Replica {
     /// Returns this node's era once it has applied the request's entry.
-    pub(crate) async fn switch_to(&self, to: EngineName, deadline: Instant) -> Result<Era, RequestError> {
+    pub(crate) async fn switch_to(
+        &self,
+        to: EngineName,
+        permit: &dyn Permit,
+        deadline: Instant,
+    ) -> Result<Era, RequestError> {
         let (since, mut may_be_applied) = (Instant::now(), false);
         let request = |id| Request::SwitchEngine { id, to };
         loop {
-            let error = match self.request_leader(deadline, self.attempt_timeout, Awaits::Entry, request).await {
+            let error = match self.request_if_permitted(permit, deadline, request).await {
                 Ok(Some(Response::Applied(applied))) if applied.reply == VOID_REPLY => Rejection::ChangePending.into(),
                 Ok(Some(Response::Applied(_))) => return Ok(self.shared.read().engine.ballot.era()),
                 Ok(other) => self.unexpected(other, since),

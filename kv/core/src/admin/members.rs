@@ -11,7 +11,7 @@ use replica::{ChangeError, StableMembers};
 use tokio::time::Instant;
 
 use super::Admin;
-use crate::auth::{Need, Principal};
+use crate::auth::{AdminPermit, Need, Principal};
 use crate::error::Error;
 
 impl Admin {
@@ -35,10 +35,12 @@ impl Admin {
         // Authorize again, because the request may have waited for minutes.
         self.auth.authorize(principal, Need::CLUSTER_ADMIN).await.map_err(Error::from)?;
         let changes = wanted(members.applied())?;
-        members.change(&changes).await.map_err(|error| match error {
-            ChangeError::Member(error) => refusal(error).into(),
-            ChangeError::Request(error) => backend.write_error(error).into(),
-        })
+        members.change_while(&AdminPermit { auth: &self.auth, principal }, &changes).await.map_err(
+            |error| match error {
+                ChangeError::Member(error) => refusal(error).into(),
+                ChangeError::Request(error) => backend.write_error(error).into(),
+            },
+        )
     }
 
     /// Removes a member.

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::Admin;
 use super::members::time_until;
-use crate::auth::{Need, Principal};
+use crate::auth::{AdminPermit, Need, Principal};
 use crate::error::Error;
 
 /// The interval at which the members' progress is polled.
@@ -59,7 +59,7 @@ impl Admin {
             }
             era = backend
                 .log
-                .switch_engine(to, time_until(deadline))
+                .switch_engine_while(&AdminPermit { auth: &self.auth, principal }, to, time_until(deadline))
                 .await
                 .map_err(|error| backend.write_error(error))?;
         }
