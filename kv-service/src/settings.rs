@@ -173,7 +173,8 @@ pub(crate) struct Settings {
     /// Take a snapshot after this many entries; 0: no limit [default: 100000]
     #[arg(long, env = "QUORATE_SNAPSHOT_ENTRIES", value_name = "ENTRIES", help_heading = SNAPSHOTS)]
     pub(crate) snapshot_entries: Option<u64>,
-    /// Take a snapshot after this many bytes of entries; 0: no limit [default: 1/32 of the disk, from 32 to 256 MiB]
+    /// Take a snapshot after this many bytes of entries; 0: no limit [default: 1/32 of the disk, from 32 to 256 MiB;
+    /// 1/32 of --memory-mb with --store memory]
     #[arg(long, env = "QUORATE_SNAPSHOT_BYTES", value_name = "BYTES", help_heading = SNAPSHOTS)]
     pub(crate) snapshot_bytes: Option<u64>,
     /// Entries to keep in the log before a snapshot, for peers that are slightly behind [default: 50000]

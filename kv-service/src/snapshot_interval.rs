@@ -1,4 +1,4 @@
-//! Adapts the default of `--snapshot-bytes` to the size of the disk.
+//! Adapts the default of `--snapshot-bytes` to the size of the disk, or to `--memory-mb` if the store is in memory.
 //!
 //! The log holds the entries of up to two intervals between snapshots, its compaction needs as much free space again,
 //! and the two snapshots keep the values that these entries have replaced. With a fixed interval, these copies fill a
@@ -8,14 +8,18 @@ use std::path::Path;
 
 use crate::config::NodeConfig;
 
-/// The interval is at most the size of the disk divided by this number.
+/// The interval is at most the size of the disk, or of the memory, divided by this number.
 const INTERVALS_PER_DISK: u64 = 32;
 /// With a shorter interval, a follower that lags briefly would need a snapshot, for which a small disk has no space.
 const BYTES_MIN: u64 = 32 << 20;
 
 /// Shortens the default interval if the disk is small. Keeps an interval that the operator has set.
 pub(crate) fn adapt(config: &mut NodeConfig) {
-    if config.has_snapshot_bytes || config.store.is_volatile() {
+    if config.has_snapshot_bytes {
+        return;
+    }
+    if config.store.is_volatile() {
+        config.snapshots.bytes = config.snapshots.bytes.min(config.memory.total_bytes() / INTERVALS_PER_DISK);
         return;
     }
     let Some(disk_bytes) = disk_bytes(&config.data_dir) else { return };

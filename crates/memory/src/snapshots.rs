@@ -5,18 +5,18 @@
 //!                             survive a crash                        may survive a crash
 //! ```
 //!
-//! Each file is twice as long as the previous file, up to 16 MiB. A few keys therefore produce several files, while a
-//! gigabyte does not produce a long list.
+//! Each file is twice as long as the previous file, up to 2 MiB. A few keys therefore produce several files, while a
+//! gigabyte does not produce a long list. A kept snapshot shares its keys and values with the tables, and encodes a file
+//! only while the file is read.
 
 use std::error::Error;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use consensus_api::codec::{self, CodecError};
 use consensus_api::{
-    LogId, LogIndex, ReadApplied, SnapshotFile, SnapshotId, SnapshotManifest, SnapshotStore, StoreError, Table,
-    TableBatch, TableRead,
+    Data, LogId, LogIndex, ReadApplied, SnapshotFile, SnapshotId, SnapshotManifest, SnapshotStore, StoreError, Table,
+    TableBatch,
 };
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
@@ -26,11 +26,13 @@ use crate::tables::{Contents, MemoryTables};
 /// The target size of the first file, which ends with the key that reaches this size.
 const FIRST_FILE_BYTES: usize = 512;
 /// The maximum target size of a file. A file may exceed it by one key and its value.
-const FILE_BYTES_MAX: usize = 16 << 20;
+const FILE_BYTES_MAX: usize = 2 << 20;
+/// The maximum number of rows in a file. The codec limits the number of items that it decodes at once.
+const FILE_ROWS_MAX: usize = codec::ITEMS_MAX / 8;
 const KEPT_MAX: usize = 2;
 
 /// The content of a file: table, key and value, in order.
-type Rows = Vec<(u8, Vec<u8>, Vec<u8>)>;
+type Rows = Vec<(u8, Data, Data)>;
 
 /// An error of [`MemorySnapshots`]. The tables are unchanged after every error.
 #[derive(Debug, thiserror::Error)]
@@ -78,6 +80,41 @@ impl From<MemorySnapshotError> for StoreError {
 #[derive(Debug)]
 struct StoredSnapshot {
     manifest: Arc<SnapshotManifest>,
+    files: Vec<Rows>,
+    /// The position and the bytes of the file that was read last.
+    encoded: Option<(usize, Vec<u8>)>,
+    /// The offsets of the bytes that have a flipped bit.
+    flipped: Vec<u64>,
+}
+
+impl StoredSnapshot {
+    fn new(manifest: Arc<SnapshotManifest>, files: Vec<Rows>) -> StoredSnapshot {
+        StoredSnapshot { manifest, files, encoded: None, flipped: Vec::new() }
+    }
+
+    fn read(&mut self, offset: u64, bytes_max: usize) -> Result<Vec<u8>, CodecError> {
+        let (mut chunk, mut start) = (Vec::new(), 0);
+        for (at, file) in self.manifest.files.iter().enumerate() {
+            let from = offset + chunk.len() as u64;
+            if chunk.len() < bytes_max && from < start + file.bytes {
+                let cached = self.encoded.take().filter(|(cached, _)| *cached == at);
+                let bytes = cached.map_or_else(|| encode_file(&self.files[at]), |(_, bytes)| Ok(bytes))?;
+                let rest = &bytes[bytes.len() - usize::try_from(start + file.bytes - from).unwrap_or(0)..];
+                chunk.extend_from_slice(&rest[..rest.len().min(bytes_max - chunk.len())]);
+                self.encoded = Some((at, bytes));
+            }
+            start += file.bytes;
+        }
+        for at in self.flipped.iter().filter_map(|at| usize::try_from(at.checked_sub(offset)?).ok()) {
+            chunk.get_mut(at).into_iter().for_each(|byte| *byte ^= 1);
+        }
+        Ok(chunk)
+    }
+}
+
+#[derive(Debug)]
+struct IncomingSnapshot {
+    manifest: Arc<SnapshotManifest>,
     stream: Vec<u8>,
 }
 
@@ -86,7 +123,7 @@ struct State {
     // Newest first.
     kept: Vec<StoredSnapshot>,
     in_transfer: Vec<SnapshotId>,
-    incoming: Option<StoredSnapshot>,
+    incoming: Option<IncomingSnapshot>,
     installed: Option<LogId>,
     full: bool,
     disk_full_errors: u64,
@@ -146,17 +183,20 @@ impl MemorySnapshots {
     /// Returns the snapshots in which [`flip_bit`](Self::flip_bit) can damage a byte, with their lengths.
     pub fn stored_lengths(&self) -> Vec<(SnapshotId, u64)> {
         let state = self.state.lock();
-        let all = state.incoming.iter().chain(&state.kept);
-        all.filter(|it| !it.stream.is_empty()).map(|it| (it.manifest.id, it.stream.len() as u64)).collect()
+        let incoming = state.incoming.iter().map(|it| (it.manifest.id, it.stream.len() as u64));
+        let all = incoming.chain(state.kept.iter().map(|it| (it.manifest.id, it.manifest.bytes())));
+        all.filter(|(_, bytes)| *bytes > 0).collect()
     }
 
     /// Flips a bit in a stored or incoming snapshot. Returns false if there is no such byte.
     pub fn flip_bit(&self, id: SnapshotId, offset: u64) -> bool {
         let state = &mut *self.state.lock();
-        let all = state.incoming.iter_mut().chain(&mut state.kept);
-        let snapshot = all.into_iter().find(|snapshot| snapshot.manifest.id == id);
-        let byte = snapshot.and_then(|snapshot| snapshot.stream.get_mut(usize::try_from(offset).ok()?));
-        byte.map(|byte| *byte ^= 1).is_some()
+        if let Some(incoming) = state.incoming.as_mut().filter(|incoming| incoming.manifest.id == id) {
+            let byte = usize::try_from(offset).ok().and_then(|offset| incoming.stream.get_mut(offset));
+            return byte.map(|byte| *byte ^= 1).is_some();
+        }
+        let kept = state.kept.iter_mut().find(|kept| kept.manifest.id == id && offset < kept.manifest.bytes());
+        kept.map(|kept| kept.flipped.push(offset)).is_some()
     }
 }
 
@@ -180,10 +220,9 @@ impl SnapshotStore for MemorySnapshots {
     }
 
     fn read(&self, id: SnapshotId, offset: u64, bytes_max: usize) -> Result<Option<Bytes>, StoreError> {
-        let state = self.state.lock();
-        let Some(snapshot) = state.kept.iter().find(|snapshot| snapshot.manifest.id == id) else { return Ok(None) };
-        let rest = usize::try_from(offset).ok().and_then(|offset| snapshot.stream.get(offset..)).unwrap_or_default();
-        Ok(Some(Bytes::copy_from_slice(&rest[..rest.len().min(bytes_max)])))
+        let mut state = self.state.lock();
+        let Some(snapshot) = state.kept.iter_mut().find(|snapshot| snapshot.manifest.id == id) else { return Ok(None) };
+        Ok(Some(snapshot.read(offset, bytes_max).map_err(MemorySnapshotError::Codec)?.into()))
     }
 
     fn receive(&self, manifest: &SnapshotManifest) -> Result<u64, StoreError> {
@@ -192,7 +231,7 @@ impl SnapshotStore for MemorySnapshots {
         match &state.incoming {
             Some(incoming) if incoming.manifest.id == manifest.id => Ok(incoming.stream.len() as u64),
             _ => {
-                state.incoming = Some(StoredSnapshot { manifest: Arc::new(manifest.clone()), stream: Vec::new() });
+                state.incoming = Some(IncomingSnapshot { manifest: Arc::new(manifest.clone()), stream: Vec::new() });
                 Ok(0)
             }
         }
@@ -222,9 +261,10 @@ impl SnapshotStore for MemorySnapshots {
         if snapshot < tables {
             return Err(MemorySnapshotError::Older { snapshot, tables }.into());
         }
-        self.tables.replace(decode(&incoming, self.applied)?);
+        let (contents, files) = decode(&incoming, self.applied)?;
+        self.tables.replace(contents);
         state.installed = Some(incoming.manifest.position);
-        state.keep(incoming);
+        state.keep(StoredSnapshot::new(incoming.manifest, files));
         Ok(())
     }
 
@@ -235,48 +275,47 @@ impl SnapshotStore for MemorySnapshots {
 
 fn encode(contents: &Contents, applied: ReadApplied) -> Result<StoredSnapshot, MemorySnapshotError> {
     let applied = applied(contents).map_err(MemorySnapshotError::Tables)?;
-    let mut stream = Vec::new();
-    let mut files = Vec::new();
-    for rows in rows(contents) {
-        let from = stream.len();
-        codec::encode_into(&rows, &mut stream)?;
-        let file = &stream[from..];
+    let (all_rows, mut files) = (rows(contents), Vec::new());
+    for rows in &all_rows {
+        let file = encode_file(rows)?;
         let name = format!("{:06}", files.len());
         files.push(SnapshotFile { name, bytes: file.len() as u64, checksum: Sha256::digest(file).into() });
     }
     let membership = applied.membership.map(|applied| (*applied.latest).clone()).unwrap_or_default();
     let manifest = SnapshotManifest::new(applied.position, applied.log_time, membership, files)?;
-    Ok(StoredSnapshot { manifest: Arc::new(manifest), stream })
+    Ok(StoredSnapshot::new(Arc::new(manifest), all_rows))
+}
+
+fn encode_file(rows: &Rows) -> Result<Vec<u8>, CodecError> {
+    let mut file = Vec::new();
+    codec::encode_into(rows, &mut file)?;
+    Ok(file)
 }
 
 fn rows(contents: &Contents) -> Vec<Rows> {
     let mut files = vec![Rows::new()];
     let (mut bytes, mut bytes_max) = (0, FIRST_FILE_BYTES);
-    for table in contents.tables() {
-        let scanned = contents.scan(table, &[], None, &mut |key, value| {
-            if bytes >= bytes_max {
-                files.push(Rows::new());
-                (bytes, bytes_max) = (0, FILE_BYTES_MAX.min(2 * bytes_max));
-            }
-            bytes += key.len() + value.len();
-            if let Some(file) = files.last_mut() {
-                file.push((table.0, key.to_vec(), value.to_vec()));
-            }
-            ControlFlow::Continue(())
-        });
-        assert!(scanned.is_ok(), "tables in memory cannot fail");
+    for (table, key, value) in contents.records() {
+        if bytes >= bytes_max || files.last().is_some_and(|file| file.len() == FILE_ROWS_MAX) {
+            files.push(Rows::new());
+            (bytes, bytes_max) = (0, FILE_BYTES_MAX.min(2 * bytes_max));
+        }
+        bytes += key.len() + value.len();
+        if let Some(file) = files.last_mut() {
+            file.push((table.0, Data(key.clone()), Data(value.clone())));
+        }
     }
     files
 }
 
-/// Checks a received snapshot against its manifest, and returns its content.
-fn decode(snapshot: &StoredSnapshot, applied: ReadApplied) -> Result<Contents, MemorySnapshotError> {
-    let StoredSnapshot { manifest, stream } = snapshot;
+/// Checks a received snapshot against its manifest, and returns its content and the rows of its files.
+fn decode(snapshot: &IncomingSnapshot, applied: ReadApplied) -> Result<(Contents, Vec<Rows>), MemorySnapshotError> {
+    let IncomingSnapshot { manifest, stream } = snapshot;
     let damaged = |file: &str, reason: &str| MemorySnapshotError::Damaged { file: file.into(), reason: reason.into() };
     if manifest.hash()? != manifest.id {
         return Err(damaged("manifest", "its id is not the hash of its content"));
     }
-    let mut contents = Contents::default();
+    let (mut contents, mut files) = (Contents::default(), Vec::new());
     let mut rest = &stream[..];
     for file in &manifest.files {
         let bytes = usize::try_from(file.bytes).unwrap_or(usize::MAX);
@@ -286,8 +325,9 @@ fn decode(snapshot: &StoredSnapshot, applied: ReadApplied) -> Result<Contents, M
             return Err(damaged(&file.name, "its checksum is wrong"));
         }
         let rows: Rows = codec::decode(read).map_err(|error| damaged(&file.name, &error.to_string()))?;
-        let changes = rows.into_iter().map(|(table, key, value)| (Table(table), key.into(), Some(value.into())));
+        let changes = rows.iter().map(|(table, key, value)| (Table(*table), key.0.clone(), Some(value.0.clone())));
         contents.change(&TableBatch { changes: changes.collect() });
+        files.push(rows);
     }
     if !rest.is_empty() {
         return Err(damaged("stream", "it has bytes after the last file"));
@@ -295,5 +335,5 @@ fn decode(snapshot: &StoredSnapshot, applied: ReadApplied) -> Result<Contents, M
     if applied(&contents).map_err(MemorySnapshotError::Tables)?.position != manifest.position {
         return Err(damaged("manifest", "the tables have another applied position"));
     }
-    Ok(contents)
+    Ok((contents, files))
 }

@@ -30,8 +30,10 @@ fn size_bytes(batch: &TableBatch) -> usize {
 pub(crate) struct Contents(Vec<Arc<BTreeMap<Bytes, Bytes>>>);
 
 impl Contents {
-    pub(crate) fn tables(&self) -> impl Iterator<Item = Table> {
-        (0..=u8::MAX).take(self.0.len()).map(Table)
+    /// Returns the records of all tables, in order.
+    pub(crate) fn records(&self) -> impl Iterator<Item = (Table, &Bytes, &Bytes)> {
+        let tables = (0..=u8::MAX).map(Table).zip(&self.0);
+        tables.flat_map(|(table, records)| records.iter().map(move |(key, value)| (table, key, value)))
     }
 
     fn table_mut(&mut self, table: Table) -> &mut BTreeMap<Bytes, Bytes> {
