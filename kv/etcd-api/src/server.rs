@@ -8,6 +8,7 @@
 
 mod converter;
 mod direct;
+mod field_count;
 mod gateway;
 mod grpc_health;
 mod health;
@@ -198,6 +199,7 @@ impl Server {
         }
         let (head, body) = request.into_parts();
         let (message, _reservation) = self.memory.read(body, PREFIX_BYTES + REQUEST_BYTES_MAX, &sender).await?;
+        field_count::check(method, &message)?;
         self.dispatch(method, Request::from_parts(head, Body::new(Full::new(message))), sender).await
     }
 

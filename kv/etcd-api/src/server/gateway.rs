@@ -23,7 +23,7 @@ use super::methods::{self, Kind, Method};
 use super::monitoring::{Checks, is_monitoring_path};
 use super::pieces::AsJson;
 use super::responses::{JSON, TEXT, failure, respond, whole};
-use super::{HAS_LEADER, Server};
+use super::{HAS_LEADER, Server, field_count};
 use crate::{Client, ETCD_VERSION, REQUEST_BYTES_MAX};
 
 /// The maximum size of a JSON request: the largest request in base64, plus the names of its fields.
@@ -75,6 +75,7 @@ impl Server {
             let (text, reservation) = self.memory.read(request.into_body(), JSON_BYTES_MAX, &sender).await?;
             let (input, bytes) = (descriptor.input(), text.len());
             let message = self.converter.run(&sender, bytes, move || json::to_grpc(&input, &text)).await?;
+            field_count::check(method, &message)?;
             (Body::new(Full::new(message)), reservation)
         };
         let as_json = AsJson { method: descriptor.clone(), converter: self.converter.clone() };

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use hyper::header::{IF_MATCH, IF_NONE_MATCH};
-use kv_api::protocol::REDIRECT_PARAMETER;
+use kv_api::protocol::{ErrorCode, REDIRECT_PARAMETER};
 use kv_api::{Command, Reply, SessionTag, Txn, TxnReply};
 
 use super::context::{ApiResult, Context, SharedContext, write_response};
@@ -16,6 +16,8 @@ use super::{redirect, sessions};
 /// The maximum size of the body. After base64 decoding, at most 6 MiB of keys and values remain, so a transaction fits
 /// into a message between nodes.
 const BODY_BYTES_MAX: usize = 8 << 20;
+/// The maximum number of JSON objects in a body that is parsed. A valid transaction has far fewer.
+const OBJECTS_MAX: usize = 8192;
 
 pub(super) async fn txn(State(context): SharedContext, request: Request) -> ApiResult {
     let session = match check_head(&context, &request) {
@@ -23,6 +25,11 @@ pub(super) async fn txn(State(context): SharedContext, request: Request) -> ApiR
         Err(error) => return Err(context.reject_after_body(request, error).await),
     };
     let body = context.body(request, BODY_BYTES_MAX).await?;
+    // An operation takes far more memory than its shortest text. Base64 has no braces.
+    if body.iter().filter(|byte| **byte == b'{').nth(OBJECTS_MAX).is_some() {
+        let message = format!("the transaction has more than {OBJECTS_MAX} objects; split it");
+        return Err(context.error(kv_core::Error::refused(ErrorCode::TooLarge, message)));
+    }
     let txn: Txn =
         super::json_body::parse(&body).map_err(|error| ApiError::bad_input(format!("invalid transaction: {error}")))?;
     let command = Command::Txn(txn);
