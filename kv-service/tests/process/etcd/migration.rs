@@ -16,7 +16,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::{Endpoint, PATIENT, base64};
 use crate::cli::{Running, program, run};
-use crate::harness::{Cluster, free_port};
+use crate::harness::{Cluster, free_port, wait_for};
 use crate::tools::{Background, assert_succeeds};
 
 const LEASE: i64 = 7;
@@ -92,33 +92,37 @@ async fn a_repeated_import_fails_if_the_keys_of_a_living_lease_are_missing() {
     import().fails(1, &["differ from the source"]);
 }
 
-/// An import that has added its first page, and waits for the rest of its second page.
-struct PausedImport {
+/// A copy that has written its first page, and waits for the rest of its second page.
+struct PausedCopy {
     command: Running,
     from_source: OwnedReadHalf,
     to_command: OwnedWriteHalf,
 }
 
-impl PausedImport {
+impl PausedCopy {
     /// Starts the command behind a relay, which holds back the source's responses. The source has the keys of [`fill`].
-    async fn start(source: Endpoint, target: &Cluster) -> PausedImport {
+    async fn start(source: Endpoint, target: &Cluster) -> PausedCopy {
+        PausedCopy::of(source, target.kv(&["import"])).await
+    }
+
+    async fn of(source: Endpoint, mut command: Command) -> PausedCopy {
         /// The first page ends after about 9,000 bytes, and the second page after about 14,000 bytes.
         const RELAYED_BYTES: u64 = 12_000;
         let relay = Endpoint { port: free_port() };
         let listener = TcpListener::bind(relay.address()).await.unwrap();
-        let command = Running::start(&mut target.kv(&["import", "--from-etcd", &relay.url()]));
+        let command = Running::start(command.args(["--from-etcd", &relay.url()]));
         let accepted = tokio::time::timeout(Duration::from_secs(30), listener.accept()).await;
         let (mut from_command, mut to_command) = accepted.unwrap().unwrap().0.into_split();
         let (mut from_source, mut to_source) = TcpStream::connect(source.address()).await.unwrap().into_split();
         tokio::spawn(async move { io::copy(&mut from_command, &mut to_source).await });
         let relayed_bytes = io::copy(&mut (&mut from_source).take(RELAYED_BYTES), &mut to_command).await.unwrap();
         assert_eq!(relayed_bytes, RELAYED_BYTES);
-        PausedImport { command, from_source, to_command }
+        PausedCopy { command, from_source, to_command }
     }
 
     /// Relays the remaining responses, and returns whether the command succeeds.
     fn finish(self) -> bool {
-        let PausedImport { mut command, mut from_source, mut to_command } = self;
+        let PausedCopy { mut command, mut from_source, mut to_command } = self;
         tokio::spawn(async move { io::copy(&mut from_source, &mut to_command).await });
         command.child.wait().unwrap().success()
     }
@@ -128,7 +132,7 @@ async fn an_import_continues_after_the_leader_is_killed(engine: &'static str) {
     let (source, mut target) =
         tokio::join!(Cluster::start_with_etcd(engine, 1, &PATIENT), Cluster::start_with_etcd(engine, 3, &[]));
     fill(source.etcd(1)).await;
-    let import = PausedImport::start(source.etcd(1), &target).await;
+    let import = PausedCopy::start(source.etcd(1), &target).await;
     let leader = target.leader().await;
     target.kill(leader);
     assert!(import.finish());
@@ -142,7 +146,7 @@ async fn a_killed_import_leaves_an_empty_cluster_and_can_be_repeated(engine: &'s
     let (source, target) =
         tokio::join!(Cluster::start_with_etcd(engine, 1, &PATIENT), Cluster::start_with_etcd(engine, 1, &PATIENT));
     fill(source.etcd(1)).await;
-    let mut import = PausedImport::start(source.etcd(1), &target).await;
+    let mut import = PausedCopy::start(source.etcd(1), &target).await;
     import.command.child.kill().unwrap();
     assert!(!import.finish());
     assert!(all_keys(target.etcd(1)).await.is_empty());
@@ -237,6 +241,41 @@ async fn keys_and_leases_move_from_etcd_and_back_without_lower_revisions(engine:
     export(&new).fails(1, &["has 11 keys"]);
 }
 
+async fn an_interrupted_export_leaves_no_key_or_is_undone_by_the_next_export(engine: &'static str) {
+    let cluster = Cluster::start_with_etcd(engine, 1, &PATIENT).await;
+    let (directory, node) = (cluster.directory.path(), cluster.etcd(1));
+    make_certificates(directory);
+    let empty = RealEtcd::start(directory, "empty", None).await;
+    etcdctl(directory, &format!("--endpoints {} snapshot save empty.db", empty.plain.url()));
+    let etcd = RealEtcd::start(directory, "new", Some("empty.db --bump-revision 1000 --mark-compacted")).await;
+    let target = etcd.plain;
+    fill(node).await;
+    let export = || {
+        let mut command = program(directory);
+        command.args(["export", "--to-etcd", &target.url()]);
+        command
+    };
+    let half_export = async || {
+        let paused = PausedCopy::of(node, export()).await;
+        wait_for("the first page is copied", async || (all_keys(target).await.len() > 5).then_some(())).await;
+        paused
+    };
+    let paused = half_export().await;
+    assert_eq!(paused.command.interrupt(), Some(1));
+    assert!(all_keys(target).await.is_empty());
+
+    let mut paused = half_export().await;
+    paused.command.child.kill().unwrap();
+    assert!(target.get("quorate-export-in-progress").await.unwrap().is_some());
+    target.put("of a client", "v").await.unwrap();
+    run(export().args(["--from-etcd", &node.url()])).fails(1, &["another client has written"]);
+    assert!(target.get("of a client").await.unwrap().is_some());
+    etcdctl(directory, &format!("--endpoints {} del --prefix of", target.url()));
+    run(export().args(["--from-etcd", &node.url()])).ok();
+    let keys = async |endpoint| all_keys(endpoint).await.into_iter().map(|found| found.key).collect::<Vec<_>>();
+    assert_eq!(keys(target).await, keys(node).await);
+}
+
 with_each_engine!(
     an_import_keeps_revisions_and_leases_after_an_interrupted_attempt,
     an_import_continues_after_the_leader_is_killed;
@@ -244,5 +283,8 @@ with_each_engine!(
 );
 with_prerequisites!(
     needs_fetched_etcd_and_openssl,
-    except_quepaxa: [keys_and_leases_move_from_etcd_and_back_without_lower_revisions]
+    except_quepaxa: [
+        keys_and_leases_move_from_etcd_and_back_without_lower_revisions,
+        an_interrupted_export_leaves_no_key_or_is_undone_by_the_next_export,
+    ]
 );

@@ -2,28 +2,28 @@
 //!
 //! etcd's API cannot set a revision, so each key gets a new one. The etcd must therefore already be beyond the source's
 //! revision, with the older revisions compacted. Then no revision goes down, and an old watch gets an error.
+//! A [marker](super::marker) makes the copy all or nothing.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use etcd_proto::{
-    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, PutRequest, RequestOp,
-    TxnRequest, TxnResponse, request_op,
-};
+use etcd_proto::{LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, PutRequest};
 use kv_api::{ImportedLease, ScanItem};
 
 use super::checksums::Checksums;
 use super::etcd::Etcd;
 use super::flags::{SourceArgs, TargetArgs};
+use super::marker::{self, Marker};
 use super::report::{Progress, Report};
 use super::source::{Pages, current_revision, is_readable, lease_of, read_leases, split};
 use crate::error::CliError;
 use crate::grpc::{GrpcError, Method};
+use crate::stop::Stop;
 
-/// The limits of a transaction, which are within the defaults of etcd.
-const TXN_PUTS_MAX: usize = 128;
+/// The limits of a transaction, which are within the defaults of etcd. One more put is the marker's.
+const TXN_PUTS_MAX: usize = 127;
 const TXN_BYTES_MAX: usize = 1 << 20;
 /// How far the suggested revision is ahead of the source, whose revision still grows when leases expire.
 const REVISION_MARGIN: u64 = 1_000_000;
@@ -50,25 +50,37 @@ pub struct ExportArgs {
 ///
 /// # Errors
 /// [`CliError::Usage`] for a wrong flag, and [`CliError::Failed`] if the target is not prepared, or if the copy or its
-/// verification fails. The target may then hold a part of the keys.
+/// verification fails. The copied keys are then deleted, if the target can be reached.
 pub async fn run(arguments: ExportArgs) -> Result<(), CliError> {
     let (source, target) = (arguments.source.client()?, arguments.target.client()?);
     let pages = Pages::start(&source).await?;
+    marker::undo(&target, None).await?;
     check_target(&target, pages.revision).await?;
-    let renewals = Renewals::default();
-    let report = tokio::select! {
-        report = copy(&source, pages, &target, &renewals) => report?,
-        error = renew_leases(&target, &renewals) => return Err(error),
+    let (marker, renewals, mut stop) = (Marker::new(&target), Renewals::default(), Stop::listen_in_terminal()?);
+    let copied = tokio::select! {
+        copied = copy(&source, pages, &marker, &renewals) => copied,
+        error = renew_leases(&target, &renewals) => Err(error),
+        _ = stop.requested() => Err(CliError::Failed("the export was interrupted".to_owned())),
     };
-    report.print(arguments.json)
+    let error = match copied {
+        Ok(report) => return marker.commit().await.and_then(|()| report.print(arguments.json)),
+        Err(error) => error,
+    };
+    let outcome = tokio::select! {
+        rolled_back = marker.roll_back() => rolled_back.ok(),
+        _ = stop.requested() => None,
+    };
+    Err(CliError::Failed(match outcome {
+        Some(true) => format!("{error}; the copied keys were deleted from the target"),
+        Some(false) => error.to_string(),
+        None => format!("{error}; the target still has a part of the keys, so export again before you use it"),
+    }))
 }
 
 async fn check_target(target: &Etcd, source_revision: u64) -> Result<(), CliError> {
     let Pages { keys, revision, .. } = Pages::start(target).await?;
     if keys > 0 {
-        return Err(CliError::Failed(format!(
-            "the target has {keys} keys; export into an empty etcd, or delete the keys of an interrupted export first"
-        )));
+        return Err(CliError::Failed(format!("the target has {keys} keys; export into an empty etcd")));
     }
     // A watch that has seen everything in the source continues at the next revision.
     let next = source_revision + 1;
@@ -82,8 +94,14 @@ async fn check_target(target: &Etcd, source_revision: u64) -> Result<(), CliErro
     Ok(())
 }
 
-async fn copy(source: &Etcd, mut pages: Pages<'_>, target: &Etcd, renewals: &Renewals) -> Result<Report, CliError> {
-    let leases = read_leases(source, BTreeSet::new()).await?;
+async fn copy(
+    source: &Etcd,
+    mut pages: Pages<'_>,
+    marker: &Marker<'_>,
+    renewals: &Renewals,
+) -> Result<Report, CliError> {
+    let (target, leases) = (marker.target, read_leases(source, BTreeSet::new()).await?);
+    marker.begin().await?;
     for lease in &leases {
         grant(target, *lease, renewals).await?;
     }
@@ -94,12 +112,7 @@ async fn copy(source: &Etcd, mut pages: Pages<'_>, target: &Etcd, renewals: &Ren
         page.retain(|found| found.item.session.is_none() || granted.contains(&lease_of(&found.item)));
         for items in split(page, TXN_PUTS_MAX, TXN_BYTES_MAX) {
             sums.add(&items);
-            let first_key = items.first().map(|found| found.key.clone()).unwrap_or_default();
-            let txn = TxnRequest { success: items.into_iter().map(put_of).collect(), ..TxnRequest::default() };
-            target
-                .call::<TxnResponse>(Method::Txn, &txn)
-                .await
-                .map_err(|error| put_failed(target, error, &first_key))?;
+            put_keys(marker, items).await?;
             progress.set(sums.keys);
         }
     }
@@ -110,29 +123,41 @@ async fn copy(source: &Etcd, mut pages: Pages<'_>, target: &Etcd, renewals: &Ren
     Ok(Report { keys, bytes, leases, source_revision, source_revision_now, revision })
 }
 
+async fn put_keys(marker: &Marker<'_>, items: Vec<ScanItem>) -> Result<(), CliError> {
+    if items.iter().any(|found| found.key.0 == marker::KEY) {
+        let key = marker::KEY.escape_ascii().to_string();
+        return Err(CliError::Failed(format!("the source has the key '{key}', which the export needs; delete it")));
+    }
+    let first_key = items.first().map(|found| found.key.clone()).unwrap_or_default();
+    match marker.put_keys(items.into_iter().map(put_of)).await {
+        Ok(true) => Ok(()),
+        Ok(false) => Err(CliError::Failed("another export has taken over the target; run one at a time".to_owned())),
+        Err(error) => Err(put_failed(marker.target, error, &first_key)),
+    }
+}
+
 /// Converts the error of a transaction. A large value is the only key of its transaction.
 fn put_failed(target: &Etcd, error: GrpcError, first_key: &[u8]) -> CliError {
     match error {
         GrpcError::Status { message, .. } if message.ends_with("request is too large") => CliError::Failed(format!(
-            "the value of '{}' is too large for the target; raise its --max-request-bytes, delete the copied keys \
-             with \"etcdctl del --from-key ''\", and export again",
+            "the value of '{}' is too large for the target; raise its --max-request-bytes, and export again",
             first_key.escape_ascii()
         )),
         error => target.failed(error),
     }
 }
 
-fn put_of(ScanItem { key, item }: ScanItem) -> RequestOp {
+fn put_of(ScanItem { key, item }: ScanItem) -> PutRequest {
     let lease = lease_of(&item);
-    let put = PutRequest { key: key.0, value: item.value.0, lease, ..PutRequest::default() };
-    RequestOp { request: Some(request_op::Request::RequestPut(put)) }
+    PutRequest { key: key.0, value: item.value.0, lease, ..PutRequest::default() }
 }
 
 /// Compares the target's keys with the checksums, and returns its revision.
 async fn verify(target: &Etcd, sums: &Checksums) -> Result<u64, CliError> {
     let mut pages = Pages::start(target).await?;
-    let (mut copy, mut progress) = (Checksums::default(), Progress::new(pages.keys, "verified"));
-    while let Some(items) = pages.next_page().await? {
+    let (mut copy, mut progress) = (Checksums::default(), Progress::new(sums.keys, "verified"));
+    while let Some(mut items) = pages.next_page().await? {
+        items.retain(|found| found.key.0 != marker::KEY);
         copy.add(&items);
         progress.set(copy.keys);
     }

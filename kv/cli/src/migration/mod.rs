@@ -12,5 +12,6 @@ mod etcd;
 pub mod export;
 mod flags;
 pub mod import;
+mod marker;
 mod report;
 mod source;

@@ -32,7 +32,7 @@ const CONCURRENT_CALLS_MAX: usize = 64;
 /// The gRPC code for a revision that is compacted or in the future.
 const OUT_OF_RANGE: u32 = 11;
 /// As a key, this is the lowest key. As the end of a range, it means that the range has no end.
-const ZERO: Bytes = Bytes::from_static(&[0]);
+pub(super) const ZERO: Bytes = Bytes::from_static(&[0]);
 
 /// The keys of one revision, in pages.
 pub(super) struct Pages<'a> {
