@@ -9,7 +9,7 @@
 //!   kv-service import | export                 from and to etcd       → kv-cli
 //!   kv-service relay                           network faults         → kv-relay
 //!   kv-service snapshot | inspect | recover    backups, directories   → commands
-//!   kv-service verify                          a running node's data  → commands
+//!   kv-service verify | compact | defragment   a running node's data  → commands
 //!   kv-service completions | man               for shells, for man    → here
 //! ```
 //!
@@ -46,7 +46,7 @@ use tokio::runtime::Builder;
 use crate::cluster::{self, ClusterArgs};
 #[cfg(not(feature = "rocksdb"))]
 use crate::commands::no_disk::{self, NeedsDisk};
-use crate::commands::verify;
+use crate::commands::{compact, verify};
 #[cfg(feature = "rocksdb")]
 use crate::commands::{inspect, recover, salvage, snapshot};
 use crate::config::NodeConfig;
@@ -109,6 +109,10 @@ pub(crate) enum Command {
     Snapshot(NeedsDisk),
     /// Make a running node read all its data, and report damage; only the first endpoint that responds is checked
     Verify(SlowConnection),
+    /// Give up the history before a revision, at all nodes
+    Compact(compact::CompactArgs),
+    /// Make a running node free its unused disk space; only the first endpoint that responds is defragmented
+    Defragment(SlowConnection),
     /// Copy all keys and leases of etcd into an empty cluster, with their revisions; users and roles are not copied
     Import(ImportArgs),
     /// Copy all keys and leases of a cluster into an empty etcd; users and roles are not copied
@@ -267,6 +271,8 @@ fn execute(matches: &ArgMatches) -> Result<ExitCode, ServiceError> {
         #[cfg(not(feature = "rocksdb"))]
         Some(Command::Salvage(_)) => no_disk::refuse("salvage"),
         Some(Command::Verify(arguments)) => block_on(Builder::new_current_thread(), verify::run(arguments)),
+        Some(Command::Compact(arguments)) => block_on(Builder::new_current_thread(), compact::compact(arguments)),
+        Some(Command::Defragment(flags)) => block_on(Builder::new_current_thread(), compact::defragment(flags)),
         Some(Command::Import(arguments)) => block_on(Builder::new_current_thread(), import::run(arguments)),
         Some(Command::Export(arguments)) => block_on(Builder::new_current_thread(), export::run(arguments)),
         Some(Command::Bench(arguments)) => block_on(Builder::new_current_thread(), bench::run(arguments)),

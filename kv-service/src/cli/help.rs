@@ -46,6 +46,7 @@ const GROUPS: &[(&str, &[Row])] = &[
         &[
             ("snapshot", "Save, check or restore a backup"),
             ("import, export", "Copy all keys from etcd, or to etcd"),
+            ("compact, defragment", "Give up old revisions, or free their disk space"),
             ("verify, inspect", "Check the data of a running node, or of a stopped node"),
             ("recover", "Make a stopped node a cluster of its own after the majority is lost"),
             ("salvage", "Make a backup of what is readable in damaged data directories"),

@@ -4,6 +4,7 @@
 mod backup_retention;
 #[cfg(feature = "rocksdb")]
 mod backup_schedule;
+pub(crate) mod compact;
 #[cfg(feature = "rocksdb")]
 mod final_name;
 #[cfg(feature = "rocksdb")]

@@ -1,21 +1,17 @@
 //! `kv-service verify`: makes a running node read all its data, and reports the damage.
 
-use hyper::Method;
 use kv_cli::commands::connection::SlowConnection;
 use kv_cli::commands::context::CommandContext;
 use kv_client::protocol::VerifyReply;
 
+use super::compact::post;
 use crate::error::ServiceError;
 
 /// Prints the report of the first node that responds. Fails afterwards if there is damage.
 pub(crate) async fn run(flags: SlowConnection) -> Result<(), ServiceError> {
     let context = CommandContext::new(flags.connection)?;
     context.select_responding_node().await;
-    let timeout = context.timeout();
-    let reply: VerifyReply = match context.client.call(Method::POST, "/v1/verify", None::<&()>, timeout).await {
-        Ok(reply) => reply,
-        Err(error) => return Err(context.explain(error.into()).await.into()),
-    };
+    let reply: VerifyReply = post(&context, "/v1/verify").await?;
     context.print(&reply, || text(&reply))?;
     if reply.damage.is_empty() {
         return Ok(());

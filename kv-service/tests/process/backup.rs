@@ -70,8 +70,8 @@ async fn a_backup_is_restored_with_the_other_engine_and_back(first: &'static str
     let middle = start_restored(&first_backup, second, 3).await;
     check_keys(&middle, &expected).await;
     let again = middle.http_client(&[2]).put("key 0", "value 0").await.unwrap();
-    let next_revision = rewritten.revision + RESTORED_REVISIONS_SKIPPED + 1;
-    assert_eq!((again.version, again.revision), (rewritten.version + 1, next_revision));
+    assert_eq!(again.version, rewritten.version + 1);
+    assert!(again.revision > rewritten.revision + RESTORED_REVISIONS_SKIPPED);
     middle.http_client(&[3]).put("new", "one").await.unwrap();
     expected.push(("new".into(), "one".into()));
     middle.assert_same_tables().await;
@@ -86,7 +86,46 @@ async fn a_backup_is_restored_with_the_other_engine_and_back(first: &'static str
     assert_eq!(last.http_client(&[2]).get("new").await.unwrap().as_deref(), Some("two"));
 }
 
-with_each_engine!(a_backup_is_restored_with_the_other_engine_and_back);
+async fn clusters_from_one_backup_share_neither_their_id_nor_a_revision(engine: &'static str) {
+    let directory = TempDir::new().unwrap();
+    let (backup, old) = (directory.path().join("backup"), Cluster::start(engine, 1).await);
+    let mut revision = old.http_client(&[1]).put("k", "saved").await.unwrap().revision;
+    let mut ids = vec![old.wait_until_up(1).await.cluster_id];
+    save(&old, 1, &backup, &[]).ok();
+    drop(old);
+    for count in [3, 1, 3] {
+        let restored = start_restored(&backup, engine, count).await;
+        restored.http_client(&[1]).put_until_ok("other", "v").await;
+        let next = restored.http_client(&[count]).put("k", "new").await.unwrap().revision;
+        let id = restored.wait_until_up(1).await.cluster_id;
+        assert!(next > revision + 1000 && !ids.contains(&id), "revision {next} follows {revision}; {id}");
+        restored.assert_same_tables().await;
+        revision = next;
+        ids.push(id);
+    }
+}
+
+async fn a_deleted_value_leaves_the_backups_after_compact_and_defragment(engine: &'static str) {
+    let cluster = Cluster::start(engine, 1).await;
+    let secret: String = (0..60_000).map(|_| format!("{:016x}", rand::random::<u64>())).collect();
+    let revision = cluster.http_client(&[1]).put("k", &secret).await.unwrap().revision;
+    cluster.output_of("del k");
+    let backup_bytes =
+        |name: &str| save(&cluster, 1, &cluster.directory.path().join(name), &[]).json()["bytes"].as_u64();
+    let before = backup_bytes("before").unwrap();
+    run(&mut cluster.kv(&["compact", "1000"])).fails(1, &["has not reached this revision"]);
+    for line in ["compact", "compact", "compact 1"] {
+        assert!(cluster.output_of(line).contains(&format!("before revision {} ", revision + 1)), "{line}");
+    }
+    cluster.output_of("defragment");
+    assert!(backup_bytes("after").unwrap() < before / 10);
+}
+
+with_each_engine!(
+    a_deleted_value_leaves_the_backups_after_compact_and_defragment,
+    a_backup_is_restored_with_the_other_engine_and_back,
+    clusters_from_one_backup_share_neither_their_id_nor_a_revision,
+);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_is_not_overwritten_and_a_damaged_one_is_rejected() {

@@ -16,6 +16,8 @@ const EQUIVALENTS: &[(&[&str], &str)] = &[
     (&["lease"], "session"),
     (&["elect"], "lock"),
     (&["check", "benchmark"], "bench"),
+    (&["compaction"], "compact"),
+    (&["defrag"], "defragment"),
     (&["make-mirror"], "export"),
     (&["backup"], "snapshot save"),
     (&["restore"], "snapshot restore"),
@@ -29,7 +31,7 @@ const EQUIVALENTS: &[(&[&str], &str)] = &[
     (&["restart"], "cluster restart"),
 ];
 /// The commands of etcdctl that have no equivalent in this program.
-const ETCDCTL_ONLY: &[&str] = &["alarm", "compaction", "defrag", "role"];
+const ETCDCTL_ONLY: &[&str] = &["alarm", "role"];
 
 /// Formats an error of `parser` as one line: the mistake, what may have been meant, and the help to read. `words` is
 /// what the user typed.

@@ -143,6 +143,22 @@ pub struct DigestReply {
     pub digest: String,
 }
 
+/// The response to `POST /v1/compact`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CompactReply {
+    /// The oldest revision that clients may still read or watch.
+    pub revision: u64,
+}
+
+/// The response to `POST /v1/defragment`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DefragmentReply {
+    /// The node that was defragmented.
+    pub node_id: u64,
+    /// The size of its tables afterwards, in bytes.
+    pub tables_bytes: u64,
+}
+
 /// The response to `POST /v1/verify`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VerifyReply {

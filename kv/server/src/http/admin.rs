@@ -2,9 +2,12 @@
 
 use axum::extract::{Request, State};
 use consensus_api::{ReplicaStatus, Role};
+use kv_api::mvcc;
 use kv_api::protocol::{
-    BallotReply, DigestReply, REDIRECT_PARAMETER, RoleReply, StatusReply, TransferReply, quorums_of,
+    BallotReply, CompactReply, Consistency, DefragmentReply, DigestReply, REDIRECT_PARAMETER, RoleReply, StatusReply,
+    TransferReply, quorums_of,
 };
+use kv_core::Error;
 use kv_core::admin::member_id;
 use serde_json::json;
 
@@ -12,6 +15,7 @@ use super::access::audit_detail;
 use super::context::{ApiResult, SharedContext, read_response, write_response};
 use super::query::Query;
 use super::redirect;
+use super::sender::principal;
 
 /// Serves `GET /v1/status`.
 pub(super) async fn status(State(context): SharedContext, request: Request) -> ApiResult {
@@ -59,6 +63,30 @@ pub(super) async fn verify(State(context): SharedContext, request: Request) -> A
     let reply = context.service.scrub().verify().await?;
     context.check_still_admin()?;
     read_response(&reply)
+}
+
+/// Serves `POST /v1/compact`, which gives up the history before `?revision=N`, or before the current revision.
+pub(super) async fn compact(State(context): SharedContext, request: Request) -> ApiResult {
+    let revision = Query::parse(request.uri(), &["revision"])?.number("revision")?;
+    context.wait_until_consistent(Consistency::Linearizable).await?;
+    let revision = revision.unwrap_or_else(|| context.service.read().revision());
+    let compact = mvcc::Command::Compact { revision: revision.try_into().unwrap_or(i64::MAX) };
+    // An earlier compaction may have done the work. That is no error, so the request can be repeated.
+    if revision > 0 {
+        match context.service.mvcc_writer().execute(&*principal()?, compact).await {
+            Ok(_) | Err(Error::Mvcc(mvcc::Rejection::Compacted { .. })) => {}
+            Err(error) => return Err(context.error(error)),
+        }
+    }
+    write_response(&CompactReply { revision: revision.max(context.service.read().compacted().unwrap_or(0)) })
+}
+
+/// Serves `POST /v1/defragment`, which frees this node's unused disk space.
+pub(super) async fn defragment(State(context): SharedContext, request: Request) -> ApiResult {
+    Query::parse(request.uri(), &[])?;
+    context.service.admin().defragment().await?;
+    let (node_id, tables_bytes) = (context.service.settings().identity.node.0, context.service.status().tables_bytes());
+    read_response(&DefragmentReply { node_id, tables_bytes })
 }
 
 /// Serves `POST /v1/leader/transfer`, which transfers leadership to `?to=ID` or to the most up-to-date other voter.

@@ -77,6 +77,8 @@ pub(super) fn operations() -> Vec<Operation> {
         operation(Get, "/v1/status", admin::status),
         operation(Get, "/v1/digest", admin::digest),
         operation(Post, "/v1/verify", admin::verify),
+        operation(Post, "/v1/compact", admin::compact),
+        operation(Post, "/v1/defragment", admin::defragment),
         operation(Get, "/v1/members", members::members),
         operation(Post, "/v1/members", members::add),
         operation(Delete, "/v1/members/{id}", members::remove),

@@ -301,6 +301,8 @@ async fn real_responses_fit_their_schemas() {
     check("DeleteReply", node.delete("/v1/kv/k2").await.ok());
     check("StatusReply", node.get("/v1/status").await.ok());
     check("VerifyReply", node.post("/v1/verify", "").await.ok());
+    check("CompactReply", node.post("/v1/compact", "").await.ok());
+    check("DefragmentReply", node.post("/v1/defragment", "").await.ok());
     check("MembersReply", node.get("/v1/members").await.ok());
     node.add_to_history();
     node.add_to_history();
