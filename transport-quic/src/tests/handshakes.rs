@@ -55,7 +55,7 @@ fn an_expired_certificate_is_not_loaded_and_its_signatures_are_rejected() {
 }
 
 #[tokio::test]
-async fn one_address_has_at_most_256_unfinished_handshakes() {
+async fn a_node_has_at_most_1024_unfinished_handshakes_and_256_of_one_address() {
     let cluster = TestCluster::new(1);
     let without_timeouts = |config: &mut TransportConfig| {
         config.timing.handshake_timeout = 10 * TIMEOUT;
@@ -64,16 +64,20 @@ async fn one_address_has_at_most_256_unfinished_handshakes() {
     };
     let _one = cluster.bind(1, without_timeouts).await;
     let address: SocketAddr = cluster.addresses[&NodeId(1)].parse().unwrap();
-    let endpoint = Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
     let client = quinn::ClientConfig::new(Arc::new(cluster.tls(2).client_config().unwrap()));
-    let dial = || within(endpoint.connect_with(client.clone(), address, "node-1.test.quorate").unwrap());
     // These connections never send a hello.
     let mut connections = Vec::new();
-    for _ in 0..256 {
-        connections.push(dial().await.unwrap());
+    // Only Linux has further loopback addresses by default.
+    let hosts = [(1, 256), (2, 256), (3, 256), (4, 256), (5, 0)];
+    for (host, accepted) in hosts.into_iter().take(if cfg!(target_os = "linux") { 5 } else { 1 }) {
+        let endpoint = Endpoint::client(SocketAddr::from(([127, 0, 0, host], 0))).unwrap();
+        let dial = || within(endpoint.connect_with(client.clone(), address, "node-1.test.quorate").unwrap());
+        for _ in 0..accepted {
+            connections.push(dial().await.unwrap());
+        }
+        let refused = dial().await;
+        assert!(matches!(refused, Err(ConnectionError::ConnectionClosed(_))), "{host}: {refused:?}");
     }
-    let refused = dial().await;
-    assert!(matches!(refused, Err(ConnectionError::ConnectionClosed(_))), "{refused:?}");
     drop(connections);
 }
 

@@ -18,8 +18,12 @@ struct RawClient {
 
 impl RawClient {
     fn connect(log: &std::sync::Arc<FakeLog>) -> RawClient {
+        RawClient::connect_with_buffer(log, 4 << 20)
+    }
+
+    fn connect_with_buffer(log: &std::sync::Arc<FakeLog>, buffer_bytes: usize) -> RawClient {
         let ((stream, served), (leader, stop)) =
-            (tokio::io::duplex(4 << 20), (watch::Sender::default(), watch::Sender::new(())));
+            (tokio::io::duplex(buffer_bytes), (watch::Sender::default(), watch::Sender::new(())));
         tokio::spawn(connection::serve(
             log.service(),
             anonymous(),
@@ -87,6 +91,29 @@ async fn a_node_is_busy_until_it_has_decoded_a_large_frame() {
         assert_eq!(message, expected);
     }
     assert_eq!(client.exchange(&self::frame([])).await, ServerMessage::Alive);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_reads_nothing_for_ten_seconds_is_disconnected() {
+    let log = FakeLog::alone();
+    let mut writer = RawClient::connect(&log);
+    let command = kv_api::Command::Put { key: "k".into(), value: vec![0; 10_000].into(), expect: kv_api::Expect::Any };
+    let request = kv_api::wire::Request::Write(command.into());
+    let mut message = writer.exchange(&frame([ClientRequest { id: 1, request }])).await;
+    while !matches!(message, ServerMessage::Responses(_)) {
+        message = writer.exchange(&[]).await;
+    }
+    for (pause_s, is_served) in [(9, true), (11, false)] {
+        let (mut client, mut part) = (RawClient::connect_with_buffer(&log, 1000), [0; 1000]);
+        client.stream.write_all(&frame([get(1, "k", kv_api::protocol::Consistency::Stale)])).await.unwrap();
+        client.stream.read_exact(&mut part).await.unwrap();
+        for _ in 0..2 {
+            tokio::time::sleep(Duration::from_secs(pause_s)).await;
+            // The buffer was filled before the pause.
+            let _ = client.stream.read_exact(&mut part).await;
+        }
+        assert_eq!(client.stream.read_exact(&mut part).await.is_ok(), is_served, "{pause_s} s");
+    }
 }
 
 #[tokio::test]
