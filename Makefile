@@ -16,6 +16,8 @@ MINUTES ?= 10
 SEED ?=
 # `make soak-long` divides its load by about this.
 THROTTLE ?= 1
+# The size of the keys and values that each cluster of `make soak-long` gets first, in MiB.
+STORE_MB ?= 64
 
 # The only target that `make fuzz` runs; by default it runs each target for MINUTES. The variable is not exported, because Cargo would
 # run the build scripts that read a variable of this name again.
@@ -101,7 +103,7 @@ help:
 	@echo "make soak [MINUTES=10] [SEED=N] [ENGINE=raft|paxos|quepaxa]   clusters of real nodes with random faults"
 	@echo "make fuzz [MINUTES=10] [TARGET=name]   coverage-guided fuzzing, for this long per target; needs cargo-fuzz"
 	@echo "make schemathesis [ENGINE=raft|paxos|quepaxa]   generated requests against the OpenAPI document"
-	@echo "make soak-long [MINUTES=30] [THROTTLE=1]   five nodes per engine with random faults; memory must stay flat"
+	@echo "make soak-long [MINUTES=30] [THROTTLE=1] [STORE_MB=64]   five nodes per engine with random faults; memory and disk use must stay within their limits"
 	@echo "make overload  latency beside 5,000 idle connections, slow clients, garbage and hostile users"
 	@echo "make switch    pause, throughput and latency of a cluster with and without a switch of its engine"
 	@echo "make bench [QUICK=1] [FILTER=regex] [BASELINE=raft]   criterion benches of every engine, with a table of ratios"
@@ -290,7 +292,7 @@ soak-long: ENGINE = all
 soak-long: MINUTES = 30
 soak-long: deps
 	$(BUILD) --bin kv-service --bin soak
-	target/release/soak long --minutes $(MINUTES) --throttle $(THROTTLE) --engine $(ENGINE) $(SEED:%=--seed %)
+	target/release/soak long --minutes $(MINUTES) --throttle $(THROTTLE) --store-mb $(STORE_MB) --engine $(ENGINE) $(SEED:%=--seed %)
 
 overload: ENGINE = all
 overload: deps

@@ -1,6 +1,7 @@
 //! The clients of a run. Clients of every API share one [`Workload`], whose history is checked for linearizability.
 //! Other clients check transactions and sessions.
 
+pub(crate) mod bulk;
 pub(crate) mod load;
 
 use std::collections::BTreeMap;

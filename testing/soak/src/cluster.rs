@@ -18,14 +18,13 @@ use power_loss::{Clock, Disk, UnsyncedData, library_beside};
 use tokio::net::unix::pipe;
 
 use crate::damage::damage_table_file;
+use crate::live_data::{HISTORY_BYTES, MEMORY_BYTES, SNAPSHOT_BYTES};
 use crate::schedule::Profile;
 use crate::{BoxError, Engine};
 
 pub(crate) const PERMANENT: [u64; 2] = [1, 2];
 /// These flags make snapshots so frequent that new nodes and nodes that were down need a snapshot.
 const FLAGS: [&str; 4] = ["--snapshot-entries", "5000", "--log-tail-entries", "1000"];
-/// These flags limit the memory, so that the caches fill within minutes even under a light load.
-const LONG_FLAGS: [&str; 2] = ["--memory-mb", "256"];
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const READY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -33,6 +32,8 @@ const READY_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Cluster {
     pub(crate) processes: LocalCluster,
     pub(crate) profile: Profile,
+    /// The time that a node may take to copy the store from a peer.
+    pub(crate) copy_limit: Duration,
     pub(crate) founders: Vec<u64>,
     pub(crate) disks: BTreeMap<u64, Disk>,
     /// The unread stderr pipe of each node.
@@ -60,6 +61,16 @@ pub(crate) fn clock_beside(disk: &Disk) -> Clock {
     Clock::at(disk.root().with_file_name("clock"))
 }
 
+/// Returns the flags that the model of a long run assumes. With them, the caches and the history fill within minutes.
+fn long_flags() -> Vec<String> {
+    let (memory_mb, history_mb) = (MEMORY_BYTES >> 20, HISTORY_BYTES >> 20);
+    vec![
+        format!("--memory-mb={memory_mb}"),
+        format!("--history-mb={history_mb}"),
+        format!("--snapshot-bytes={SNAPSHOT_BYTES}"),
+    ]
+}
+
 fn disk_dir(directory: &Path, id: u64) -> PathBuf {
     directory.join(format!("disk{id}"))
 }
@@ -73,16 +84,17 @@ impl Cluster {
         directory: &Path,
     ) -> Result<Cluster, BoxError> {
         let (count, flags) = match profile {
-            Profile::Changing => (3, &[][..]),
-            Profile::Long => (5, &LONG_FLAGS[..]),
+            Profile::Changing => (3, Vec::new()),
+            Profile::Long => (5, long_flags()),
         };
         let mut processes = LocalCluster::new(program, engine, count, directory)?;
-        processes.flags = FLAGS.iter().chain(flags).map(|flag| (*flag).to_owned()).collect();
+        processes.flags = FLAGS.map(str::to_owned).into_iter().chain(flags).collect();
         processes.enable_etcd()?;
         processes.add_relay(seed).await?;
         let mut cluster = Cluster {
             processes,
             profile,
+            copy_limit: Duration::ZERO,
             founders: (1..=count).collect(),
             disks: BTreeMap::new(),
             unread: BTreeMap::new(),

@@ -46,9 +46,10 @@ pub(crate) async fn perform(cluster: &mut Cluster, step: &Step, findings: &Findi
         wait_for_table_repair(cluster, target).await?;
     }
     restart_ended(cluster, findings)?;
-    let missing = cluster.not_ready(RECOVERY_LIMIT).await;
+    let limit = RECOVERY_LIMIT + cluster.copy_limit;
+    let missing = cluster.not_ready(limit).await;
     if !missing.is_empty() {
-        let problem = format!("node {target}: {step}: afterwards {missing:?} are not ready within {RECOVERY_LIMIT:?}");
+        let problem = format!("node {target}: {step}: afterwards {missing:?} are not ready within {limit:?}");
         findings.add(problem.clone());
         return Err(problem.into());
     }
@@ -202,8 +203,9 @@ fn repair(cluster: &mut Cluster, fault: Fault, target: u64) -> Result<(), BoxErr
 
 /// Waits until a node has repaired its tables. A failure ends the run, so that at most one node has damage at a time.
 async fn wait_for_table_repair(cluster: &Cluster, id: u64) -> Result<(), BoxError> {
-    if cluster.wait_until_intact(id, RECOVERY_LIMIT).await.is_none() {
-        return Err(format!("node {id} has not repaired its tables within {RECOVERY_LIMIT:?}; see node{id}.log").into());
+    let limit = RECOVERY_LIMIT + cluster.copy_limit;
+    if cluster.wait_until_intact(id, limit).await.is_none() {
+        return Err(format!("node {id} has not repaired its tables within {limit:?}; see node{id}.log").into());
     }
     cluster.log(id, TABLES_INTACT)
 }

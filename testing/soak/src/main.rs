@@ -10,15 +10,18 @@
 //! A cluster runs for up to two minutes. Then the next cluster starts, with the next engine or the next seed. `long`
 //! keeps one cluster per engine for the whole time, and `overload` measures how hostile clients affect other clients.
 
+mod bounds;
 mod clients;
 mod cluster;
 mod damage;
+mod data_check;
 mod faults;
 mod findings;
 mod flood;
 mod hostile;
 mod hostile_users;
 mod isolation;
+mod live_data;
 mod overload;
 mod resources;
 mod run;
@@ -66,11 +69,14 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Runs one cluster of five nodes for each engine, at the same time; also checks memory and descriptors
+    /// Runs one cluster of five nodes for each engine, at the same time; also checks memory, disk use, files and descriptors
     Long {
         /// Makes the clients' pauses so many times longer
         #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
         throttle: u32,
+        /// The size of the keys and values that each cluster gets first, in MiB
+        #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u64).range(16..=8192))]
+        store_mb: u64,
     },
     /// Measures latency beside idle connections, slow clients and garbage, and memory in a flood of large values
     Overload(Overload),
@@ -102,7 +108,14 @@ fn runs(minutes: f64, first_seed: u64, engine: Engine) -> Vec<Run> {
     let duration = Duration::from_secs_f64((seconds / seeds / engines.len() as f64).max(0.0));
     let of_seed = |number| {
         let seed = first_seed.wrapping_add(number);
-        engines.iter().map(move |engine| Run { engine, seed, duration, profile: Profile::Changing, throttle: 1 })
+        engines.iter().map(move |engine| Run {
+            engine,
+            seed,
+            duration,
+            profile: Profile::Changing,
+            throttle: 1,
+            store_mb: 0,
+        })
     };
     (0..seeds as u64).flat_map(of_seed).collect()
 }
@@ -128,10 +141,13 @@ async fn soak(arguments: Arguments) -> Result<bool, BoxError> {
     let engines = arguments.engine.names();
     let groups = match arguments.command {
         None => runs(arguments.minutes, seed, arguments.engine).into_iter().map(|run| vec![run]).collect(),
-        Some(Command::Long { throttle }) => {
+        Some(Command::Long { throttle, store_mb }) => {
             let duration = Duration::try_from_secs_f64(arguments.minutes * 60.0)?;
             vec![
-                engines.iter().map(|engine| Run { engine, seed, duration, profile: Profile::Long, throttle }).collect(),
+                engines
+                    .iter()
+                    .map(|engine| Run { engine, seed, duration, profile: Profile::Long, throttle, store_mb })
+                    .collect(),
             ]
         }
         Some(Command::Overload(overload)) => {

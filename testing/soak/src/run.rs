@@ -13,6 +13,7 @@ use local_cluster::Access;
 use crate::BoxError;
 use crate::clients::{Clients, PREFIX, REQUEST_TIMEOUT, Recorded, load};
 use crate::cluster::{Cluster, PERMANENT};
+use crate::data_check::DataCheck;
 use crate::faults::{DISK_FULL, DISK_HAS_SPACE, RECOVERY_LIMIT, SERVICE_LIMIT, TABLES_DAMAGED, TABLES_INTACT, perform};
 use crate::findings::{Finding, Findings};
 use crate::resources::{Resources, Usage};
@@ -32,6 +33,8 @@ pub(crate) struct Run {
     pub(crate) profile: Profile,
     /// The factor by which the clients' pauses are lengthened.
     pub(crate) throttle: u32,
+    /// The size of the bulk client's keys and values in a long run.
+    pub(crate) store_mb: u64,
 }
 
 #[derive(Debug, Default)]
@@ -44,7 +47,7 @@ pub(crate) struct Report {
     pub(crate) operations_per_second: Option<f64>,
     /// The longest time from a fault until a write succeeded.
     pub(crate) longest_outage: Duration,
-    /// The memory and the descriptors of each node that was never restarted.
+    /// The resources that the nodes of a long run have used.
     pub(crate) resources: Vec<String>,
     pub(crate) findings: Vec<Finding>,
     /// The directory with the logs and the history. It is kept only if there are findings.
@@ -84,6 +87,11 @@ impl Run {
         report: &mut Report,
     ) -> Result<(), BoxError> {
         let mut cluster = Cluster::start(program, self.engine, self.seed, self.profile, directory).await?;
+        let data = match self.profile {
+            Profile::Long => Some(DataCheck::start(self, &cluster, findings).await?),
+            Profile::Changing => None,
+        };
+        cluster.copy_limit = data.as_ref().map_or(Duration::ZERO, |_| DataCheck::copy_limit(self));
         let access = Access::new(&cluster.processes, &cluster.founders, REQUEST_TIMEOUT);
         let (client, http) = (access.native().connect().await?, access.http()?);
         let mut watches = Watches::start(client, http, PREFIX, findings.clone()).await?;
@@ -100,6 +108,7 @@ impl Run {
                 break;
             }
             PERMANENT.into_iter().for_each(|id| resources.add(id, cluster.processes.pid(id).and_then(Usage::of)));
+            data.iter().try_for_each(|data| data.bounds.follow(&cluster))?;
             let step = step.for_voters(cluster.members().len());
             *report.faults.entry(step.fault.to_string()).or_default() += 1;
             match perform(&mut cluster, &step, findings).await {
@@ -122,7 +131,13 @@ impl Run {
             }
         }
         outcome?;
-        check_end(&cluster, &mut watches, findings).await
+        let Some(mut data) = data else { return check_end(&cluster, &mut watches, findings).await };
+        let bulk = data.stop_writes().await?;
+        check_end(&cluster, &mut watches, findings).await?;
+        // The compaction would end the watches.
+        drop(watches);
+        report.resources.extend(data.finish(bulk, &cluster).await?);
+        Ok(())
     }
 }
 
@@ -131,8 +146,9 @@ async fn check_end(cluster: &Cluster, watches: &mut Watches, findings: &Findings
     let client = cluster.client(&cluster.members())?;
     let written = client.put(format!("{PREFIX}last").as_bytes(), "last".into(), Default::default()).await?;
     watches.missing(written.revision, SERVICE_LIMIT).await.into_iter().for_each(|missing| findings.add(missing));
-    match cluster.digests(RECOVERY_LIMIT).await {
-        None => findings.add(format!("the members do not reach the same applied index within {RECOVERY_LIMIT:?}")),
+    let limit = RECOVERY_LIMIT + cluster.copy_limit;
+    match cluster.digests(limit).await {
+        None => findings.add(format!("the members do not reach the same applied index within {limit:?}")),
         Some(digests) if digests.values().any(|digest| Some(digest) != digests.values().next()) => {
             findings.add(format!("the members' tables differ: {digests:?}"));
         }

@@ -54,11 +54,11 @@ impl fmt::Display for Summary {
         if self.is_clean() {
             return writeln!(f, "nothing found");
         }
-        for (Run { engine, seed, duration, profile, throttle }, report) in &self.found {
+        for (Run { engine, seed, duration, profile, throttle, store_mb }, report) in &self.found {
             let minutes = duration.as_secs_f64() / 60.0;
             let target = match profile {
                 Profile::Changing => "soak".to_owned(),
-                Profile::Long => format!("soak-long THROTTLE={throttle}"),
+                Profile::Long => format!("soak-long THROTTLE={throttle} STORE_MB={store_mb}"),
             };
             writeln!(
                 f,
