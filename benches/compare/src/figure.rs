@@ -52,6 +52,8 @@ pub(crate) enum Figure {
     SlowShare,
     NewLeadersPerHour,
     EngineBusyShare,
+    BackupShare,
+    InstallMemoryRatio,
 }
 
 /// The values of a figure that are better.
@@ -116,6 +118,8 @@ impl Figure {
                 | Figure::DiskBytesPerBytePut
                 | Figure::MemoryBytes
                 | Figure::BusyShare
+                | Figure::BackupShare
+                | Figure::InstallMemoryRatio
         )
     }
 
@@ -163,6 +167,8 @@ impl Figure {
             Figure::SlowShare => ("share of operations above the latency bound", Unit::Share, Lower),
             Figure::NewLeadersPerHour => ("number of new leaders per hour", Unit::Count, Lower),
             Figure::EngineBusyShare => ("busy share of the leader's engine thread", Unit::Share, Neither),
+            Figure::BackupShare => ("share of the backup that remains", Unit::Share, Lower),
+            Figure::InstallMemoryRatio => ("peak memory of an install relative to a restart", Unit::Count, Lower),
         }
     }
 }

@@ -43,6 +43,8 @@ pub struct ProcessUse {
     pub cpu_s: f64,
     /// The resident memory.
     pub memory_bytes: u64,
+    /// The highest resident memory since the process started.
+    pub peak_memory_bytes: u64,
     /// The bytes written to disk since the process started, or zero if the kernel does not count them.
     pub written_bytes: u64,
     /// The threads that are running, by their id.

@@ -3,7 +3,7 @@
 //! ```text
 //!   round ──▶ cluster (nodes, links) ─┬─▶ aging, load: generator, event, readings ──▶ load_figures ───┬─▶ Point
 //!                                     ├─▶ ranges, or kubernetes with apiserver ──▶ closed_loop ───────┤
-//!                                     └─▶ open_tail ─────────────────────────────────────────────────┘
+//!                                     └─▶ open_tail, storage ────────────────────────────────────────┘
 //!   simulated ──▶ the subject's program, in virtual time ──▶ load_figures ──▶ Point
 //! ```
 
@@ -24,6 +24,7 @@ mod operator;
 mod ranges;
 mod round;
 mod simulated;
+mod storage;
 
 pub(crate) use self::aging::PausedClusters;
 pub(crate) use self::round::Round;

@@ -24,7 +24,7 @@ pub(crate) use scenario::{OpenTail, Protocol};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::case::Case;
-pub(crate) use self::own_load::{Kubernetes, Ranges};
+pub(crate) use self::own_load::{Kubernetes, Ranges, Storage};
 use crate::estimate;
 use crate::figure::Figure;
 

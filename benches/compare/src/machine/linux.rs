@@ -27,6 +27,7 @@ pub(super) fn process_use(pid: u32) -> Result<ProcessUse, BoxError> {
     Ok(ProcessUse {
         cpu_s: cpu_s(&stat),
         memory_bytes: stat.rss * procfs::page_size(),
+        peak_memory_bytes: process.status()?.vmhwm.unwrap_or(0) << 10,
         written_bytes: process.io().map_or(0, |io| io.write_bytes),
         threads: process.tasks()?.flatten().filter_map(|task| Some((task.tid, thread_use(&task)?))).collect(),
     })

@@ -60,7 +60,7 @@ pub(super) async fn measure(
 }
 
 /// Waits for the flushes and compactions that earlier writes have caused, which would count as costs of the load.
-async fn wait_until_idle(cluster: &Cluster<'_>) -> Result<(), BoxError> {
+pub(super) async fn wait_until_idle(cluster: &Cluster<'_>) -> Result<(), BoxError> {
     for _ in 0..IDLE_SPANS_MAX {
         let before = cpu_s(cluster).await?;
         sleep(IDLE_SPAN).await;

@@ -11,6 +11,7 @@ use etcd_proto::{PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest,
 use futures_util::future::try_join_all;
 use local_cluster::etcd::{Channel, channel, range_request};
 use rand::RngExt;
+use rand::seq::SliceRandom;
 use tokio::time::timeout;
 
 use super::cluster::Cluster;
@@ -18,8 +19,8 @@ use super::{PAGE_ITEMS, Violation, closed_loop};
 use crate::plan::Ranges;
 use crate::results::Point;
 
-const PREFIX: &str = "/registry/bench/";
-const PREFIX_END: &str = "/registry/bench0";
+pub(super) const PREFIX: &str = "/registry/bench/";
+pub(super) const PREFIX_END: &str = "/registry/bench0";
 /// The largest transaction that etcd accepts by default.
 const PUTS_PER_TXN: usize = 128;
 const TXNS_IN_FLIGHT: usize = 4;
@@ -33,15 +34,14 @@ pub(super) async fn write_keys(cluster: &Cluster<'_>) -> Result<(), BoxError> {
 
 /// The keys must have been [written](write_keys).
 pub(super) async fn measure(ranges: Ranges, cluster: &Cluster<'_>) -> Result<Point, BoxError> {
-    let (case, mut client) = (cluster.setup.case, connect(cluster));
-    let header = client.range(range_request(PREFIX)).await?.into_inner().header;
-    let revision = header.ok_or("a response has no header")?.revision;
+    let (case, revision) = (cluster.setup.case, current_revision(cluster).await?);
     if ranges == Ranges::OlderPages {
         write_every(cluster, OVERWRITTEN_STEP).await?;
     }
-    let load = Load { ranges, keys: case.keys, value_bytes: case.fixed_value_bytes(), revision };
+    let load =
+        Load { ranges, keys: case.keys, key_bytes: case.key_bytes, value_bytes: case.fixed_value_bytes(), revision };
     // Each client has its own connection: an operation takes an idle connection, or opens another one.
-    let idle = RefCell::new(vec![client]);
+    let idle = RefCell::new(vec![connect(cluster)]);
     let operation = async |number: u64| {
         let mut client = idle.borrow_mut().pop().unwrap_or_else(|| connect(cluster));
         let response = client.range(load.request(number)).await?.into_inner();
@@ -51,18 +51,27 @@ pub(super) async fn measure(ranges: Ranges, cluster: &Cluster<'_>) -> Result<Poi
     Ok(closed_loop::measure(cluster, "range", load.cycle(), operation).await?.0)
 }
 
-fn connect(cluster: &Cluster<'_>) -> KvClient<Channel> {
+pub(super) async fn current_revision(cluster: &Cluster<'_>) -> Result<i64, BoxError> {
+    let header = connect(cluster).range(range_request(PREFIX)).await?.into_inner().header;
+    Ok(header.ok_or("a response has no header")?.revision)
+}
+
+pub(super) fn connect(cluster: &Cluster<'_>) -> KvClient<Channel> {
     let (channel, origin) = channel(cluster.nodes[&cluster.client()].etcd);
     KvClient::with_origin(channel, origin).max_decoding_message_size(i32::MAX as usize)
 }
 
 /// Writes the first key, and every key that is a multiple of `step` keys after it.
-async fn write_every(cluster: &Cluster<'_>, step: usize) -> Result<(), BoxError> {
+pub(super) async fn write_every(cluster: &Cluster<'_>, step: usize) -> Result<(), BoxError> {
     let (case, client) = (cluster.setup.case, connect(cluster));
-    let numbers: Vec<u64> = (0..case.keys).step_by(step).collect();
+    let mut numbers: Vec<u64> = (0..case.keys).step_by(step).collect();
+    if case.random_order {
+        numbers.shuffle(&mut rand::rng());
+    }
     for in_flight in numbers.chunks(PUTS_PER_TXN * TXNS_IN_FLIGHT) {
         let txns = in_flight.chunks(PUTS_PER_TXN).map(|numbers| {
-            let success = numbers.iter().map(|number| put(*number, case.fixed_value_bytes())).collect();
+            let success =
+                numbers.iter().map(|number| put(key(*number, case.key_bytes), case.fixed_value_bytes())).collect();
             let (mut client, txn) = (client.clone(), TxnRequest { success, ..TxnRequest::default() });
             async move { client.txn(txn).await }
         });
@@ -73,21 +82,23 @@ async fn write_every(cluster: &Cluster<'_>, step: usize) -> Result<(), BoxError>
 }
 
 /// Returns a put of random bytes, because the store compresses.
-fn put(number: u64, value_bytes: usize) -> RequestOp {
+fn put(key: String, value_bytes: usize) -> RequestOp {
     let mut value = vec![0_u8; value_bytes];
     rand::rng().fill(&mut value[..]);
-    let put = PutRequest { key: key(number).into(), value: value.into(), ..PutRequest::default() };
+    let put = PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() };
     RequestOp { request: Some(request_op::Request::RequestPut(put)) }
 }
 
-fn key(number: u64) -> String {
-    format!("{PREFIX}{number:08}")
+/// Returns a key, which is padded if it is shorter than `key_bytes`.
+pub(super) fn key(number: u64, key_bytes: usize) -> String {
+    format!("{:.<key_bytes$}", format!("{PREFIX}{number:08}"))
 }
 
 /// The requests of a case, by their number, and the responses that they must get.
 struct Load {
     ranges: Ranges,
     keys: u64,
+    key_bytes: usize,
     value_bytes: usize,
     /// The revision that every response must show.
     revision: i64,
@@ -115,7 +126,7 @@ impl Load {
     /// Like the apiserver, a later page begins just after the last key, and names the revision of the first page.
     fn request(&self, number: u64) -> RangeRequest {
         let first = self.first_key(number);
-        let start = if first == 0 { PREFIX.to_owned() } else { key(first - 1) + "\0" };
+        let start = if first == 0 { PREFIX.to_owned() } else { key(first - 1, self.key_bytes) + "\0" };
         RangeRequest {
             key: start.into(),
             range_end: PREFIX_END.into(),
@@ -133,7 +144,7 @@ impl Load {
         if found != expected {
             return Err(Violation(format!("a range has {found:?} as items, count and more, instead of {expected:?}")));
         }
-        for (name, item) in (first..).map(key).zip(&response.kvs) {
+        for (name, item) in (first..).map(|number| key(number, self.key_bytes)).zip(&response.kvs) {
             if item.key != name || item.value.len() != self.value_bytes || item.mod_revision > self.revision {
                 return Err(Violation(format!("a range lacks {name} as it was at revision {}", self.revision)));
             }
@@ -149,7 +160,7 @@ mod tests {
     use super::*;
 
     fn load(ranges: Ranges) -> Load {
-        Load { ranges, keys: 1002, value_bytes: 1, revision: 9 }
+        Load { ranges, keys: 1002, key_bytes: 0, value_bytes: 1, revision: 9 }
     }
 
     #[test]
@@ -171,7 +182,7 @@ mod tests {
     fn a_wrong_count_or_a_missing_or_newer_key_is_a_violation() {
         let is_right = |items: &[(u64, i64)], count: i64| {
             let item = |&(number, mod_revision): &(u64, i64)| KeyValue {
-                key: key(number).into(),
+                key: key(number, 0).into(),
                 value: "v".into(),
                 mod_revision,
                 ..KeyValue::default()

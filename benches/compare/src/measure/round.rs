@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use super::aging::{self, PausedClusters};
 use super::apiserver::Apiserver;
 use super::cluster::{Cluster, Setup};
-use super::{Violation, kubernetes, load, open_tail, ranges};
+use super::{Violation, kubernetes, load, open_tail, ranges, storage};
 use crate::figure::Figure;
 use crate::hosts::{Host, Hosts};
 use crate::plan::{Case, Plan, Subject};
@@ -119,7 +119,7 @@ impl<'a> Round<'a> {
     /// Prepares a cluster for the cases that share it, and measures them in order.
     async fn measure_cases(&self, cluster: &mut Cluster<'a>, cases: &'a [Case]) -> Result<Vec<Point>, BoxError> {
         let apiserver = if cases[0].kubernetes.is_some() { Some(kubernetes::start(cluster).await?) } else { None };
-        if cases[0].ranges.is_some() {
+        if cases[0].ranges.is_some() || cases[0].storage.is_some() {
             ranges::write_keys(cluster).await?;
         }
         aging::age(cluster).await?;
@@ -141,7 +141,10 @@ impl<'a> Round<'a> {
             (Some(tail), ..) => Point { figures: open_tail::measure(tail, cluster).await?, ..Point::default() },
             (_, Some(load), _) => ranges::measure(load, cluster).await?,
             (.., Some((load, apiserver))) => kubernetes::measure(load, cluster, apiserver).await?,
-            (None, None, None) => load::measure(cluster).await?,
+            (None, None, None) => match case.storage {
+                Some(work) => storage::measure(work, cluster).await?,
+                None => load::measure(cluster).await?,
+            },
         };
         name_points(self.plan, case, subject, point, true)
     }

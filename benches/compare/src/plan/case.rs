@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::event::{Event, LinkFaults, RandomFault, RandomFaults, TimedEvent};
 use super::regions::{Derived, Region};
-use super::{Kubernetes, Ranges, Subject};
+use super::{Kubernetes, Ranges, Storage, Subject};
 use crate::figure::Figure;
 
 pub(super) const NAME_DEFAULT: &str = "default";
@@ -89,6 +89,10 @@ pub(crate) struct Case {
     /// The loads that replace `kv-service bench`. At most one of them is set.
     pub ranges: Option<Ranges>,
     pub kubernetes: Option<Kubernetes>,
+    pub storage: Option<Storage>,
+    /// Whether the keys of `ranges` or `storage` are written in random order, and their length if they are padded.
+    pub random_order: bool,
+    pub key_bytes: usize,
 
     pub backlog: Option<Backlog>,
     pub event: Option<Event>,
@@ -143,6 +147,9 @@ impl Default for Case {
             window_ms: 5000,
             ranges: None,
             kubernetes: None,
+            storage: None,
+            random_order: false,
+            key_bytes: 0,
             backlog: None,
             event: None,
             event_at_ms: 0,
@@ -273,7 +280,10 @@ impl Case {
             kubernetes: case.kubernetes.and(Some(Kubernetes::List)),
             ..case.clone()
         };
-        (self.has_own_load() || self.keeps_cluster()) && preparation(self) == preparation(next)
+        // The work of `storage` changes the keys.
+        (self.has_own_load() || self.keeps_cluster())
+            && self.storage.is_none()
+            && preparation(self) == preparation(next)
     }
 
     /// Returns whether the case is part of a sweep over the load, which gives a curve of latency against throughput.
@@ -284,6 +294,7 @@ impl Case {
     pub(super) fn default_figures(&self) -> Vec<Figure> {
         match self {
             Case { open_tail: Some(_), .. } => vec![Figure::FirstPutUs, Figure::MovedBytes, Figure::RewrittenEntries],
+            Case { storage: Some(storage), .. } => vec![storage.figure()],
             Case { latency_bound_ms: Some(_), .. } => vec![Figure::SlowShare, Figure::P99Us],
             _ if self.has_faults() => vec![Figure::PauseUs, Figure::P99Us],
             // Below saturation, an open loop has the same throughput with every subject.
@@ -315,10 +326,13 @@ impl Case {
             // The relay and the other loads run in this process, which is outside the nodes' network namespace.
             (
                 self.mtu_bytes.is_none() || (has_bench_load && !self.needs_relay()),
-                "leave out links, regions, open_tail, ranges and kubernetes beside mtu_bytes",
+                "leave out links, regions, open_tail, ranges, kubernetes and storage beside mtu_bytes",
             ),
             (self.aged_puts <= AGED_PUTS_MAX, "set aged_puts to at most 1000000000"),
-            (self.aged_puts == 0 || has_bench_load, "leave out open_tail, ranges and kubernetes beside aged_puts"),
+            (
+                self.aged_puts == 0 || has_bench_load,
+                "leave out open_tail, ranges, kubernetes and storage beside aged_puts",
+            ),
             // The links are set once, by the numbers of the nodes, and those numbers follow an elected leader.
             (
                 self.aged_puts == 0 || !self.needs_relay() || self.leader.is_some(),

@@ -43,6 +43,7 @@ impl Case {
             ("watchers", self.watchers.is_some()),
             ("ranges", self.ranges.is_some()),
             ("kubernetes", self.kubernetes.is_some()),
+            ("storage", self.storage.is_some()),
         ];
         fields.into_iter().find(|(_, is_set)| *is_set).map(|(name, _)| name)
     }

@@ -101,6 +101,27 @@ fn every_kind_of_range_is_measured_and_pages_come_in_whole_passes() {
 }
 
 #[test]
+fn every_kind_of_work_for_the_storage_has_its_figure() {
+    let workspace = Workspace::new(
+        "subjects = ['raft']\n\
+         baseline_once = true\n\
+         cases = [\n\
+           { name = 'cpu_per_operation_us', storage = 'resume-watches' },\n\
+           { name = 'backup_share', storage = 'backup' },\n\
+           { name = 'max_us', storage = 'defragment' },\n\
+         ]\n\
+         [defaults]\n\
+         nodes = 1\nleader = 1\nprotocol = 'etcd'\nkeys = 1100\nkey_bytes = 100\nrandom_order = true\n\
+         warmup_ms = 0\nwindow_ms = 1",
+    );
+    let said = said(workspace.compare().output().unwrap(), true);
+    assert!(said.contains("3 points, 0 failed"), "{said}");
+    for point in workspace.experiment()["rounds"][0].as_array().unwrap() {
+        assert!(point["figures"][point["case"].as_str().unwrap()].is_number(), "{point}");
+    }
+}
+
+#[test]
 fn the_keys_that_precede_a_backlog_do_not_count_as_catching_up() {
     let workspace = Workspace::new(
         "subjects = ['raft']\n\
