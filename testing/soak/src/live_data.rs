@@ -113,13 +113,13 @@ impl LiveData {
     pub(crate) fn limits(&self) -> Amounts {
         let kept_bytes = self.kept_bytes_max;
         // The tables, two snapshots and an incoming snapshot may each have files of their own.
-        let files = 300 + kept_bytes / MIB;
+        let files = 300 + 4 * kept_bytes / MIB;
         Amounts {
             memory_bytes: MEMORY_BYTES + self.index_bytes_max,
             directory_bytes: 4 * kept_bytes + 6 * SNAPSHOT_BYTES + 224 * MIB,
             files,
             // The rest is for the connections of the clients.
-            descriptors: files / 2 + 200,
+            descriptors: 350 + kept_bytes / MIB / 2,
             backup_bytes: 9 * kept_bytes / 4 + 224 * MIB,
         }
     }
