@@ -2,8 +2,12 @@
 //!
 //! Names are resolved again for each connection. Attempts start one after another and run concurrently, and the first
 //! to complete TLS wins. TLS verifies the node id, so an address that now belongs to another node does no harm.
+//!
+//! A name may fail to resolve while its node runs: DNS is down, or Kubernetes has not published a pod that is not ready
+//! yet. So the IP addresses at which the node was seen are tried too.
 
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -22,6 +26,35 @@ const ATTEMPTS_MAX: u32 = 16;
 /// Connects to the holder of the certificate `name` at one of these addresses, each `host:port`.
 pub(crate) async fn connect(context: &Context, name: &str, addresses: &[String]) -> Result<Connection, LinkError> {
     race(addresses.iter().map(|address| connect_to_host(context, name, address)).collect()).await
+}
+
+/// Works like [`connect`], and also tries the IP addresses in `seen`. A silent DNS server takes most of a minute to fail,
+/// so these attempts are repeated meanwhile.
+pub(crate) async fn connect_or_fall_back(
+    context: &Context,
+    name: &str,
+    addresses: &[String],
+    seen: &[SocketAddr],
+) -> Result<Connection, LinkError> {
+    let mut by_name = pin!(connect(context, name, addresses));
+    if seen.is_empty() {
+        return by_name.await;
+    }
+    loop {
+        let mut by_ip = pin!(async {
+            sleep(ATTEMPT_DELAY).await;
+            race(seen.iter().map(|address| connect_to_ip(context, name, *address)).collect()).await
+        });
+        tokio::select! {
+            outcome = &mut by_name => return match outcome {
+                Ok(connection) => Ok(connection),
+                Err(error) => by_ip.await.or(Err(error)),
+            },
+            outcome = &mut by_ip => if outcome.is_ok() {
+                return outcome;
+            }
+        }
+    }
 }
 
 async fn connect_to_host(context: &Context, name: &str, address: &str) -> Result<Connection, LinkError> {

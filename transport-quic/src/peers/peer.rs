@@ -11,6 +11,7 @@
 //! A restarted peer dials this node, and its hello contains a new incarnation. So the connection to the earlier
 //! incarnation is closed long before it would time out, and a backoff is cut short.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -108,6 +109,7 @@ fn dialer(
         address,
         lanes: lanes.clone(),
         incarnation_seen: incarnation_seen.subscribe(),
+        last_reached: None,
     };
     tokio::spawn(dialer.run()).abort_handle()
 }
@@ -118,6 +120,8 @@ struct Dialer {
     address: String,
     lanes: Arc<Lanes>,
     incarnation_seen: watch::Receiver<u64>,
+    /// The IP address of the last connection.
+    last_reached: Option<SocketAddr>,
 }
 
 impl Dialer {
@@ -130,6 +134,7 @@ impl Dialer {
             let error = match self.dial().await {
                 Ok(link) => {
                     let since = Instant::now();
+                    self.last_reached = Some(link.connection.remote_address());
                     if outage.end() {
                         info!(peer = self.node.0, address = self.address, "peer reachable again");
                     }
@@ -165,9 +170,9 @@ impl Dialer {
             .map_err(|error| LinkError::Address { address: self.address.clone(), reason: error.to_string() })?;
         let name = name.to_string();
         let addresses = self.context.peers.read().addresses_to_try(self.node, &self.address);
-        let limit = self.context.timing.handshake_timeout;
+        let (seen, limit) = (self.seen_addresses(), self.context.timing.handshake_timeout);
         let connection = tokio::select! {
-            connected = dial::connect(&self.context, &name, &addresses) => connected?,
+            connected = dial::connect_or_fall_back(&self.context, &name, &addresses, &seen) => connected?,
             // Abort only during TLS. If two nodes dialed each other and both aborted their hellos, they would restart
             // each other forever.
             Ok(()) = self.incarnation_seen.changed() => return Err(LinkError::PeerReconnected),
@@ -177,6 +182,16 @@ impl Dialer {
             close_rejected(&connection, reason);
         }
         link
+    }
+
+    /// Returns the IP addresses at which a peer with a name was seen. If the operator has given an IP address, that route is
+    /// not bypassed.
+    fn seen_addresses(&self) -> Vec<SocketAddr> {
+        if self.address.parse::<SocketAddr>().is_ok() {
+            return Vec::new();
+        }
+        let source = self.context.peers.read().source_of(self.node);
+        source.into_iter().chain(self.last_reached.filter(|last| Some(*last) != source)).collect()
     }
 
     async fn handshake(&self, connection: &Connection) -> Result<Link, LinkError> {

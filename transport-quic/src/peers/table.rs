@@ -4,6 +4,7 @@
 //! added while its node is removed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 
 use bytes::Bytes;
 use consensus_api::{ClusterId, Lane, Membership, NodeId};
@@ -86,6 +87,11 @@ impl PeerTable {
         addresses.retain(|address| address != first);
         addresses.insert(0, first.to_owned());
         addresses
+    }
+
+    /// Returns the address from which the peer has dialed this node. Nodes dial from their listening socket.
+    pub(crate) fn source_of(&self, node: NodeId) -> Option<SocketAddr> {
+        Some(self.peers.get(&node)?.incoming.as_ref()?.connection.remote_address())
     }
 
     /// Removes a peer, and sends it the reason if it is no longer accepted.

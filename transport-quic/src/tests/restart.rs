@@ -120,3 +120,17 @@ async fn only_a_peer_that_has_seen_the_later_start_rejects_an_old_copy() {
     assert_rejected(&one, &copy, 7).await;
     assert_eq!(reach(&copy, NodeId(3), &three).await.from, NodeId(2));
 }
+
+#[tokio::test]
+async fn a_peer_whose_name_does_not_resolve_is_reached_where_it_dials_from_and_where_it_was_last() {
+    let cluster = TestCluster::new(2);
+    let unpublished = |node: u64| [(NodeId(node), format!("node{node}.invalid:7001"))].into();
+    let one = cluster.bind(1, |config| config.bootstrap_addresses = unpublished(2)).await;
+    let two = cluster.bind(2, |_| {}).await;
+    assert_eq!(reach(&one, NodeId(2), &two).await.from, NodeId(1));
+    two.close().await;
+    drop(two);
+    let again = cluster.bind(2, |config| config.bootstrap_addresses = unpublished(1)).await;
+    assert_eq!(reach(&one, NodeId(2), &again).await.from, NodeId(1));
+    assert_eq!(reach(&again, NodeId(1), &one).await.from, NodeId(2));
+}
