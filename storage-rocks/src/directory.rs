@@ -21,6 +21,8 @@ pub(crate) const DIVERGED: &str = "diverged";
 /// The file that holds the [`reserve`](crate::reserve).
 pub(crate) const RESERVE: &str = "reserve";
 const LOCK: &str = "lock";
+/// The root of a new ext4 file system has this directory.
+const LOST_AND_FOUND: &str = "lost+found";
 
 /// Checks that `path` is a data directory or may become one, creates it if necessary, restricts access to its owner,
 /// and locks it. The lock lasts until the returned file is dropped.
@@ -117,7 +119,8 @@ pub(crate) fn check_contents(path: &Path) -> Result<(), StorageError> {
     }
     for item in fs::read_dir(path).map_err(StorageError::io("list", path))? {
         let name = item.map_err(StorageError::io("list", path))?.file_name();
-        if ![LOG, LOG_MANIFEST_LENGTH, LAST_RUN, PEER_STARTS, RESERVE, TABLES, LOCK].iter().any(|ours| name == *ours) {
+        let expected = [LOG, LOG_MANIFEST_LENGTH, LAST_RUN, PEER_STARTS, RESERVE, TABLES, LOCK, LOST_AND_FOUND];
+        if !expected.iter().any(|expected| name == *expected) {
             let found = format!("'{}'", name.to_string_lossy());
             return Err(StorageError::NotADataDirectory { path: path.to_owned(), found });
         }

@@ -178,6 +178,12 @@ pub enum StorageError {
         /// The last entry of the log.
         last: LogIndex,
     },
+    /// The tables have data, but the log is blank.
+    #[error("{path} has tables without their log; {}", REPLACE_NODE)]
+    TablesWithoutLog {
+        /// The data directory.
+        path: PathBuf,
+    },
     /// A database has data files, but RocksDB's `CURRENT` file is missing.
     #[error("{path} has lost its file CURRENT; {}", REPLACE_NODE)]
     MissingCurrentFile {

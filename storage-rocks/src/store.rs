@@ -104,10 +104,7 @@ impl RocksStore {
             false => Generations::open(path, options.tables, options.memory_bytes)?,
         };
         if ident.is_none() && !tables.is_blank()? {
-            return Err(StorageError::NotADataDirectory {
-                path: path.to_owned(),
-                found: "tables without their log".into(),
-            });
+            return Err(StorageError::TablesWithoutLog { path: path.to_owned() });
         }
         let (mut ident, has_users) = match ident {
             Some(ident) => ident,

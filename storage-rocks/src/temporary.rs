@@ -57,11 +57,23 @@ pub(crate) struct PrivateDirectory {
 }
 
 impl PrivateDirectory {
+    /// Creates it in the system's temporary directory. In a container with a read-only root, it uses the working directory
+    /// or shared memory instead.
     pub(crate) fn new() -> io::Result<PrivateDirectory> {
+        let others = [std::env::current_dir().unwrap_or_default(), "/dev/shm".into()];
+        PrivateDirectory::within(&std::env::temp_dir()).or_else(|error| match std::env::var_os("TMPDIR") {
+            None => others.iter().find_map(|parent| PrivateDirectory::within(parent).ok()).ok_or(error),
+            Some(_) => Err(error),
+        })
+    }
+
+    fn within(parent: &Path) -> io::Result<PrivateDirectory> {
         // The lock is taken first, so that no directory exists without being registered.
         let mut paths = PATHS.lock();
-        let directory =
-            tempfile::Builder::new().prefix("quorate-").permissions(Permissions::from_mode(0o700)).tempdir()?;
+        let directory = tempfile::Builder::new()
+            .prefix("quorate-")
+            .permissions(Permissions::from_mode(0o700))
+            .tempdir_in(parent)?;
         let path = directory.path().to_owned();
         paths.push(path.clone());
         Ok(PrivateDirectory { directory, _registered: TemporaryPath(path) })

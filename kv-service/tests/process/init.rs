@@ -44,3 +44,11 @@ fn a_node_with_certificates_founds_no_cluster_without_init() {
     fs::remove_dir_all(cluster.data_dir(1)).unwrap();
     assert_refuses_a_blank_directory(&cluster);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_root_of_a_new_volume_is_a_blank_data_directory() {
+    let mut cluster = crate::harness::Cluster::new("raft", 1, &[]);
+    std::fs::create_dir_all(cluster.data_dir(1).join("lost+found")).unwrap();
+    cluster.start_all().await;
+    cluster.http_client(&[1]).put("k", "v").await.unwrap();
+}
