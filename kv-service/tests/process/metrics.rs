@@ -130,6 +130,37 @@ async fn every_alert_fires_in_its_unit_test() {
     assert_succeeds(Command::new("promtool").args(["test", "rules"]).arg(path("deploy/alerts.test.yml")));
 }
 
+/// Gives the samples of a node without a quorum, and of a node with a leader, to the rule that etcd's users have.
+async fn the_usual_alert_of_etcd_fires_without_a_leader() {
+    let mut cluster = Cluster::start_with_etcd("raft", 2, &[]).await;
+    cluster.etcd(1).put("k", "v").await.unwrap();
+    let scrape = |cluster: &Cluster| ask(&cluster.etcd(1).address(), "GET", "/metrics", &[], "").body();
+    let has_leader =
+        |text: String| text.lines().find_map(|line| line.strip_prefix("etcd_server_has_leader ")).unwrap().to_owned();
+    let healthy = scrape(&cluster);
+    assert!(healthy.contains(r#"grpc_method="Put",grpc_code="OK"} 1"#), "{healthy}");
+    let healthy = has_leader(healthy);
+    cluster.kill(2);
+    let alone =
+        wait_for("the node has no leader", async || Some(has_leader(scrape(&cluster))).filter(|now| *now != healthy))
+            .await;
+    let rule = r#"groups: [{name: etcd, rules: [{alert: etcdNoLeader, expr: 'etcd_server_has_leader{job=~".*etcd.*"} == 0', for: 1m}]}]"#;
+    let test = format!(
+        "rule_files: [rules.yml]\n\
+         tests:\n\
+         - interval: 1m\n  \
+           input_series: [{{series: 'etcd_server_has_leader{{job=\"etcd\"}}', values: '{healthy}+0x3 {alone}+0x3'}}]\n  \
+           alert_rule_test:\n  \
+           - {{eval_time: 3m, alertname: etcdNoLeader}}\n  \
+           - {{eval_time: 6m, alertname: etcdNoLeader, exp_alerts: [{{exp_labels: {{job: etcd}}}}]}}\n"
+    );
+    let directory = cluster.directory.path();
+    [("rules.yml", rule), ("test.yml", &test)]
+        .iter()
+        .for_each(|(name, text)| std::fs::write(directory.join(name), text).unwrap());
+    assert_succeeds(Command::new("promtool").current_dir(directory).args(["test", "rules", "test.yml"]));
+}
+
 async fn prometheus_accepts_the_metrics_and_has_data_for_every_query_of_the_dashboard() {
     let cluster = Cluster::start("raft", 2).await;
     assert_succeeds(Command::new("promtool").args(["check", "metrics"]).stdin(scrape_to_file(&cluster, CLASSIC)));
@@ -174,7 +205,7 @@ with_prerequisites!(needs_prometheus_client, once: [the_python_client_reads_the_
 with_prerequisites!(
     needs_prometheus,
     once: [
-        every_alert_fires_in_its_unit_test,
+        the_usual_alert_of_etcd_fires_without_a_leader, every_alert_fires_in_its_unit_test,
         prometheus_accepts_the_metrics_and_has_data_for_every_query_of_the_dashboard,
     ],
 );

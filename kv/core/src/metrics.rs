@@ -3,6 +3,7 @@
 //! Counters start at zero when the process starts. They are not read atomically, so they may disagree by a few
 //! requests.
 
+mod etcd_names;
 mod events;
 mod families;
 mod history;

@@ -19,6 +19,15 @@ impl Reading {
         node_metrics::to_text(&self.status.clone(), format, move |encoder| self.encode(encoder))
     }
 
+    /// Works like [`Reading::into_text`], and adds the main metrics under etcd's names.
+    ///
+    /// # Errors
+    /// The errors of that function.
+    pub fn into_text_for_etcd(self, format: Format) -> Result<String, fmt::Error> {
+        let status = self.status.clone();
+        node_metrics::to_text(&status, format, move |encoder| self.encode(encoder).and(self.encode_etcd_names(encoder)))
+    }
+
     fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let (status, counts) = (&self.status, &self.counts);
         node_metrics::encode_replica(encoder, status, &counts.replica)?;

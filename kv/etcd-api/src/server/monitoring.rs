@@ -100,10 +100,10 @@ impl Server {
         }
     }
 
-    /// Responds with the same metrics as the HTTP port.
+    /// Responds with the metrics of the HTTP port, and the main ones under etcd's names.
     pub(super) fn metrics(&self, headers: &HeaderMap, sender: &Client) -> Response<Body> {
         let format = Format::accepted(headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default());
-        let text = match self.store.service.metrics().read().into_text(format) {
+        let text = match self.store.service.metrics().read().into_text_for_etcd(format) {
             Ok(text) => self.memory.hold(text.into(), Kind::Read, sender).map_err(Status::from),
             Err(error) => Err(Status::internal(format!("the metrics cannot be written: {error}"))),
         };

@@ -1,0 +1,102 @@
+//! Encodes the main metrics under etcd's names, so that its usual alert rules and dashboards have series.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use consensus_api::Role;
+use node_metrics::encode::{counter, counters_by, gauge, histogram};
+use prometheus_client::encoding::DescriptorEncoder;
+use prometheus_client::metrics::MetricType;
+use replica::Histogram;
+
+use super::{Interface, Operation, Outcome, Reading};
+
+/// The labels `grpc_type`, `grpc_service` and `grpc_method`.
+type Call = [(&'static str, &'static str); 3];
+
+impl Reading {
+    pub(super) fn encode_etcd_names(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        self.etcd_gauges().into_iter().try_for_each(|(name, help, value)| gauge(encoder, name, help, value))?;
+        let is_write =
+            |operation| matches!(operation, Operation::Put | Operation::Append | Operation::Delete | Operation::Txn);
+        let failed = self.requests.iter().filter(|((_, operation, outcome), _)| {
+            is_write(*operation) && matches!(outcome, Outcome::Unavailable | Outcome::Unknown)
+        });
+        let failed = failed.map(|(_, durations)| durations.count()).sum();
+        counter(encoder, "etcd_server_proposals_failed", "Writes that got no reply from the log", failed)?;
+        counter(
+            encoder,
+            "etcd_server_leader_changes_seen",
+            "The term, or the round",
+            self.status.engine.ballot.round_in_era(),
+        )?;
+        let replica = &self.counts.replica;
+        for (name, help, durations) in [
+            ("etcd_disk_wal_fsync_duration_seconds", "Time to write and sync a batch", &replica.sync_durations),
+            ("etcd_disk_backend_commit_duration_seconds", "Time to apply a batch of entries", &replica.apply_durations),
+        ] {
+            histogram(encoder.encode_descriptor(name, help, None, MetricType::Histogram)?, durations)?;
+        }
+        self.encode_calls(encoder)
+    }
+
+    fn etcd_gauges(&self) -> [(&'static str, &'static str, u64); 11] {
+        let (engine, space, in_use) = (&self.status.engine, &self.counts.space, self.counts.usage.items_bytes);
+        // The rules divide by the quota.
+        let quota = space.quota_bytes.or(Some(space.disk.size_bytes).filter(|bytes| *bytes > 0)).unwrap_or(u64::MAX);
+        [
+            ("etcd_server_has_leader", "1 if this node knows a leader", engine.leader.is_some().into()),
+            ("etcd_server_is_leader", "1 if this node leads", (engine.role == Role::Leader).into()),
+            (
+                "etcd_server_is_learner",
+                "1 if this node does not vote",
+                (!engine.membership.is_voter(self.status.node)).into(),
+            ),
+            ("etcd_server_proposals_committed_total", "The commit index", engine.commit_index.0),
+            ("etcd_server_proposals_applied_total", "The applied index", self.status.applied_index.0),
+            ("etcd_server_proposals_pending", "Requests that wait for the log", self.counts.replica.pending_requests),
+            ("etcd_server_quota_backend_bytes", "The quota, or else the size of the disk", quota),
+            ("etcd_mvcc_db_total_size_in_bytes", "The size of the tables", in_use.max(space.disk.tables_bytes)),
+            ("etcd_mvcc_db_total_size_in_use_in_bytes", "The size of all keys and values", in_use),
+            ("etcd_debugging_mvcc_keys_total", "Keys in the store", self.keys),
+            ("etcd_debugging_mvcc_current_revision", "The revision of the store", self.revision),
+        ]
+    }
+
+    fn encode_calls(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let (mut handled, mut durations) = (BTreeMap::<_, u64>::new(), BTreeMap::<Call, Histogram>::new());
+        for ((_, operation, outcome), found) in self.requests.iter().filter(|(series, _)| series.0 == Interface::Etcd) {
+            let Some(call @ [kind, service, method]) = call_of(*operation) else { continue };
+            *handled.entry([kind, service, method, ("grpc_code", code_of(*outcome))]).or_default() += found.count();
+            durations.entry(call).or_default().merge(found);
+        }
+        counters_by(encoder, "grpc_server_handled", "Completed calls of the KV service", handled)?;
+        let (name, help) = ("grpc_server_handling_seconds", "Time from a call's arrival to its response");
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
+        durations.iter().try_for_each(|(call, durations)| histogram(family.encode_family(call)?, durations))
+    }
+}
+
+fn call_of(operation: Operation) -> Option<Call> {
+    let method = match operation {
+        Operation::Get => "Range",
+        Operation::Put => "Put",
+        Operation::Delete => "DeleteRange",
+        Operation::Txn => "Txn",
+        _ => return None,
+    };
+    Some([("grpc_type", "unary"), ("grpc_service", "etcdserverpb.KV"), ("grpc_method", method)])
+}
+
+/// Returns the most frequent gRPC code of an outcome.
+fn code_of(outcome: Outcome) -> &'static str {
+    match outcome {
+        Outcome::Ok => "OK",
+        Outcome::Rejected => "InvalidArgument",
+        Outcome::Limited => "ResourceExhausted",
+        Outcome::Unavailable => "Unavailable",
+        Outcome::Unknown => "Unknown",
+        Outcome::Error => "Internal",
+        Outcome::Cancelled => "Canceled",
+    }
+}
