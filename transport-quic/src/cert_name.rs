@@ -104,6 +104,14 @@ impl CertificateName {
     }
 }
 
+/// Returns the common name of a DER certificate that has no [`CertificateName`], without verifying the certificate. A
+/// certificate of another cluster does not count, because one authority may sign for several clusters.
+pub fn common_name_of(der: &[u8]) -> Option<String> {
+    let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
+    let name = certificate.subject().iter_common_name().next()?.as_str().ok()?.to_owned();
+    (CertificateName::of_certificate(der) == Err(CertificateNameError::NoName)).then_some(name)
+}
+
 impl fmt::Display for CertificateName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.role {

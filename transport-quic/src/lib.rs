@@ -85,7 +85,7 @@ mod tests;
 
 pub use ca::{Authority, CA_VALID_DAYS};
 pub use cert_info::CertificateInfo;
-pub use cert_name::{CertificateName, CertificateNameError, CertificateRole};
+pub use cert_name::{CertificateName, CertificateNameError, CertificateRole, common_name_of};
 pub use cluster_version::CLUSTER_VERSION;
 pub use config::{LinkTiming, REPLICATION_STREAMS_MAX, TransportConfig, TransportLimits};
 pub use counters::{LaneCounts, TransportCounts, WireCounts};

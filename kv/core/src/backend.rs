@@ -71,6 +71,8 @@ pub struct Settings {
     pub request_timeout: Duration,
     /// The engine's election timeout. Watches derive the interval of their partition check from it.
     pub election_timeout: Duration,
+    /// The interval at which an idle watch of etcd's API sends its revision, if its client asks for that.
+    pub progress_interval: Duration,
 }
 
 /// Reports what a node knows about the other nodes from its connections.

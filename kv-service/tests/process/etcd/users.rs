@@ -40,3 +40,37 @@ async fn etcdctl_manages_the_users_of_every_api(engine: &'static str) {
 }
 
 with_prerequisites!(needs_etcdctl, except_quepaxa: [etcdctl_manages_the_users_of_every_api]);
+
+async fn a_certificate_with_only_a_common_name_names_a_user_on_the_port_of_etcd(engine: &'static str) {
+    let mut cluster = crate::certificates::with_certificates(engine, 1);
+    cluster.enable_etcd();
+    cluster.start_all().await;
+    let directory = cluster.directory.path();
+    for name in ["kube-apiserver-etcd-client", "admin"] {
+        let line = format!(
+            "req -x509 -newkey rsa:2048 -nodes -subj /O=system:masters/CN={name} -keyout {name}.key -out {name}.pem \
+             -CA certs/ca/ca.pem -CAkey certs/ca/ca.key -addext basicConstraints=CA:FALSE -addext extendedKeyUsage=clientAuth"
+        );
+        run(Command::new("openssl").current_dir(directory).args(line.split_whitespace())).ok();
+    }
+    let put_as = |name: &str, key: &str| {
+        let port = cluster.etcd(1).port;
+        let line = format!(
+            "--endpoints https://localhost:{port} --cacert certs/ca/ca.pem --cert {name}.pem --key {name}.key \
+             --dial-timeout=60s --command-timeout=60s put {key} v"
+        );
+        run(Command::new(super::migration::fetched("etcdctl")).current_dir(directory).args(line.split_whitespace()))
+    };
+    put_as("kube-apiserver-etcd-client", "other").ok();
+    let root = cluster.enable_auth().await;
+    cluster.add_user(&root, "kube-apiserver-etcd-client", "write /registry/");
+    put_as("kube-apiserver-etcd-client", "/registry/a").ok();
+    for name in ["kube-apiserver-etcd-client", "admin"] {
+        assert!(put_as(name, "other").stderr.contains("permission denied"), "{name}");
+    }
+}
+
+with_prerequisites!(
+    needs_fetched_etcd_and_openssl,
+    except_quepaxa: [a_certificate_with_only_a_common_name_names_a_user_on_the_port_of_etcd]
+);

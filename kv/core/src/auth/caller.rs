@@ -11,6 +11,9 @@ pub struct Caller {
     pub address: IpAddr,
     /// The name in the client's certificate, if TLS has verified a certificate of this cluster.
     pub certificate: Option<CertificateName>,
+    /// On etcd's port, the common name of a verified certificate that has no name of any cluster. As in etcd, it names a
+    /// user.
+    pub common_name: Option<String>,
     /// Whether the connection uses TLS. Plain HTTP is served only on loopback or with `--insecure`.
     pub is_encrypted: bool,
 }

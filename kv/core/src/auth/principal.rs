@@ -69,14 +69,27 @@ impl Principal {
         self.caller.certificate.as_ref().map(CertificateName::role)
     }
 
+    fn has_certificate(&self) -> bool {
+        self.caller.certificate.is_some() || self.caller.common_name.is_some()
+    }
+
+    /// Returns the user that the certificate names. A common name never gives the built-in admin role, because no user can
+    /// have that name.
+    fn certified_user(&self) -> Option<&String> {
+        match self.certificate() {
+            Some(CertificateRole::Client(name)) => Some(name),
+            _ => self.caller.common_name.as_ref(),
+        }
+    }
+
     pub(super) fn is_anonymous(&self) -> bool {
-        self.credentials.is_none() && self.caller.certificate.is_none()
+        self.credentials.is_none() && !self.has_certificate()
     }
 
     /// Returns whether the client may do everything while authentication is disabled. Plain HTTP is trusted, because a
     /// node serves it only on loopback or with `--insecure`.
     pub(super) fn is_trusted(&self) -> bool {
-        !self.caller.is_encrypted || self.caller.certificate.is_some()
+        !self.caller.is_encrypted || self.has_certificate()
     }
 
     /// Returns the node whose certificate authenticates the client, unless credentials override the certificate.
@@ -105,7 +118,7 @@ impl Principal {
 
     /// Returns the authenticated identity. A password counts only after it has matched the user's current hash.
     pub(super) fn subject(&self, state: &AuthState) -> Result<Subject, AuthError> {
-        let proven = match (&self.credentials, self.certificate()) {
+        let proven = match (&self.credentials, self.certified_user()) {
             _ if self.is_built_in_admin() => return Ok(Subject::BuiltInAdmin),
             (Some(Credentials::Password { user, .. }), _) => {
                 state.users.get(user).filter(|user| user.password.is_some_and(|stored| self.has_matched(&stored)))
@@ -119,10 +132,10 @@ impl Principal {
                 let hash = token_hash(token);
                 state.users.get(user_in(token)).filter(|user| user.tokens.values().any(|known| *known == hash))
             }
-            (None, Some(CertificateRole::Client(name))) => {
+            (None, Some(name)) => {
                 Some(state.users.get(name).ok_or_else(|| AuthError::UnknownCertificate { name: name.clone() })?)
             }
-            (None, _) => return Err(AuthError::Anonymous),
+            (None, None) => return Err(AuthError::Anonymous),
         };
         proven.cloned().map(Subject::User).ok_or(AuthError::WrongCredentials)
     }
@@ -135,7 +148,10 @@ impl Principal {
             (Some(Credentials::Token(token)), _) => ("token", user_in(token)),
             (None, Some(CertificateRole::Client(name))) => return format!("certificate:{name}"),
             (None, Some(CertificateRole::Node(node))) => return format!("node:{node}"),
-            (None, None) => return "anonymous".to_owned(),
+            (None, None) => match &self.caller.common_name {
+                Some(name) => ("common-name", name.as_str()),
+                None => return "anonymous".to_owned(),
+            },
         };
         format!("{kind}:{}", if state.users.contains_key(name) { name } else { "?" })
     }

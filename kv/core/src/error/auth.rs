@@ -11,7 +11,9 @@ pub enum AuthError {
     #[error("this request needs a user; add --user or --token (HTTP: Authorization), or use a client certificate")]
     Anonymous,
     /// Authentication is disabled, and the client uses TLS without a client certificate.
-    #[error("until 'kv-service auth enable', HTTPS needs a client certificate; add --tls-dir with one")]
+    #[error(
+        "until 'kv-service auth enable', HTTPS needs a client certificate; add --tls-dir with one; outside etcd's port, it must have a name like client-NAME.CLUSTER.quorate"
+    )]
     CertificateNeeded,
     /// The credentials are wrong. An unknown user gets the same error, so that names cannot be guessed.
     #[error("the user, password or token is wrong; correct it, or ask an admin for a new one")]

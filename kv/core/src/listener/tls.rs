@@ -64,7 +64,12 @@ impl TlsPolicy {
                 close_with(&mut stream, bad_request(message).as_bytes()).await;
                 return None;
             }
-            _ => return Some((Box::new(stream), Caller { address, certificate: None, is_encrypted: false })),
+            _ => {
+                return Some((
+                    Box::new(stream),
+                    Caller { address, certificate: None, common_name: None, is_encrypted: false },
+                ));
+            }
         };
         let acceptor = match self.protocol {
             Protocol::Http1 => &loaded.acceptor,
@@ -76,8 +81,10 @@ impl TlsPolicy {
             Ok(stream) => {
                 let verified = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
                 let name = verified.and_then(|der| CertificateName::of_certificate(der).ok());
+                let is_for_etcd = self.protocol == Protocol::Http2;
+                let common_name = verified.filter(|_| is_for_etcd).and_then(|der| transport_quic::common_name_of(der));
                 let certificate = name.filter(|name| name.cluster() == loaded.node.name().cluster());
-                Some((Box::new(stream), Caller { address, certificate, is_encrypted: true }))
+                Some((Box::new(stream), Caller { address, certificate, common_name, is_encrypted: true }))
             }
             Err((error, mut stream)) => {
                 tracing::debug!(%address, ?error, "TLS handshake failed");
