@@ -1,6 +1,7 @@
 //! The checked configuration of a node, with defaults.
 
 mod addresses;
+mod cgroup;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -70,6 +71,7 @@ pub(crate) struct NodeConfig {
     pub telemetry: Telemetry,
     pub timing: Timing,
     pub request_timeout: Duration,
+    pub etcd_progress_interval: Duration,
     pub limits: KvLimits,
     pub memory: MemoryBudget,
     /// The maximum total size of all keys and values.
@@ -155,6 +157,11 @@ impl NodeConfig {
             )?,
             timing,
             request_timeout: millis("request-timeout-ms", settings.request_timeout_ms, Duration::from_secs(5))?,
+            etcd_progress_interval: millis(
+                "etcd-progress-interval-ms",
+                settings.etcd_progress_interval_ms,
+                Duration::from_secs(60),
+            )?,
             limits,
             memory,
             quota_bytes: quota_bytes(settings.quota_mb)?,
@@ -233,10 +240,9 @@ fn limits(settings: &Settings) -> Result<KvLimits, ServiceError> {
 
 fn memory(settings: &Settings) -> Result<MemoryBudget, ServiceError> {
     const MB_MAX: u64 = 1 << 20;
-    let mb =
-        in_range("memory-mb", settings.memory_mb.unwrap_or(MemoryBudget::MB_DEFAULT), MemoryBudget::MB_MIN, MB_MAX)?;
-    let index_mb =
-        in_range("index-memory-mb", settings.index_memory_mb.unwrap_or(MemoryBudget::INDEX_MB_DEFAULT), 1, MB_MAX)?;
+    let (mb, index_mb) = cgroup::default_limits_mb();
+    let mb = in_range("memory-mb", settings.memory_mb.unwrap_or(mb), MemoryBudget::MB_MIN, MB_MAX)?;
+    let index_mb = in_range("index-memory-mb", settings.index_memory_mb.unwrap_or(index_mb), 1, MB_MAX)?;
     Ok(MemoryBudget::from_mb(mb, index_mb))
 }
 

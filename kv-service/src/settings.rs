@@ -140,6 +140,11 @@ pub(crate) struct Settings {
     #[arg(help_heading = TIMEOUTS)]
     #[serde(deserialize_with = "millis_in_file")]
     pub(crate) request_timeout_ms: Option<u64>,
+    /// How often an idle watch of etcd's API reports its progress, in milliseconds or with a unit [default: 60000]
+    #[arg(long, env = "QUORATE_ETCD_PROGRESS_INTERVAL_MS", value_name = "TIME", value_parser = whole_millis)]
+    #[arg(help_heading = TIMEOUTS)]
+    #[serde(deserialize_with = "millis_in_file")]
+    pub(crate) etcd_progress_interval_ms: Option<u64>,
 
     /// The longest key, in bytes [default: 4096]
     #[arg(long, env = "QUORATE_KEY_BYTES_MAX", value_name = "BYTES", help_heading = LIMITS)]
@@ -147,10 +152,12 @@ pub(crate) struct Settings {
     /// The longest value, in bytes [default: 1572864]
     #[arg(long, env = "QUORATE_VALUE_BYTES_MAX", value_name = "BYTES", help_heading = LIMITS)]
     pub(crate) value_bytes_max: Option<u64>,
-    /// The memory limit of the node without its index, in MiB, at least 256 [default: 1024]
+    /// The memory limit of the node without its index, in MiB, at least 256 [default: 1024, or half of the
+    /// cgroup's limit if that is less]
     #[arg(long, env = "QUORATE_MEMORY_MB", value_name = "MIB", help_heading = LIMITS)]
     pub(crate) memory_mb: Option<u64>,
-    /// The memory limit of the index of all keys, in MiB: about 40 bytes for each key, plus 1.25 times its length [default: 4096]
+    /// The memory limit of the index of all keys, in MiB: about 40 bytes for each key, plus 1.25 times its length [default: 4096,
+    /// or less within a cgroup's limit]
     #[arg(long, env = "QUORATE_INDEX_MEMORY_MB", value_name = "MIB", help_heading = LIMITS)]
     pub(crate) index_memory_mb: Option<u64>,
     /// Reject writes that add data once all keys and values take this many MiB; 0: no quota [default: 0]

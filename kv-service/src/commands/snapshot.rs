@@ -236,6 +236,12 @@ fn bad_file(file: &Path, error: &dyn std::fmt::Display) -> ServiceError {
     ServiceError::Failed(format!("{}: {error}", file.display()))
 }
 
+/// etcd's snapshot is a bbolt database, whose first page has this number after its header of 16 bytes.
+fn is_snapshot_of_etcd(file: &File) -> bool {
+    let mut magic = [0; 4];
+    std::os::unix::fs::FileExt::read_exact_at(file, &mut magic, 16).is_ok() && u32::from_le_bytes(magic) == 0xED0C_DAED
+}
+
 /// Opens a snapshot file, which `etcdctl` may have saved, and passes it to `read`. Adds the file's name to errors about
 /// its contents.
 fn in_file<R>(
@@ -243,6 +249,11 @@ fn in_file<R>(
     read: impl FnOnce(BufReader<Take<File>>) -> Result<R, StorageError>,
 ) -> Result<R, ServiceError> {
     let mut opened = File::open(file).map_err(ServiceError::io(format!("cannot open {}", file.display())))?;
+    if is_snapshot_of_etcd(&opened) {
+        let remedy =
+            "restore it with 'etcdutl snapshot restore', start that etcd, and run 'kv-service import --from-etcd'";
+        return Err(bad_file(file, &format!("this is a snapshot of etcd; {remedy}")));
+    }
     let bytes = opened.metadata().and_then(|metadata| etcd_api::bytes_before_trailer(&mut opened, metadata.len()));
     let bytes = bytes.map_err(|error| bad_file(file, &error))?.unwrap_or(u64::MAX);
     read(BufReader::new(opened.take(bytes))).map_err(|source| match source {

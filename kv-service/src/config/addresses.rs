@@ -4,6 +4,8 @@
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs};
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
 
 use consensus_api::NodeId;
 use kv_client::HttpClient;
@@ -20,6 +22,8 @@ const LISTEN_PORT_BASE: u16 = 7000;
 const HTTP_PORT_BASE: u16 = 8000;
 /// The highest node id that has default ports.
 const DEFAULT_PORT_IDS: u64 = 999;
+/// How long the checks wait for DNS. They only find mistakes, and the node's ports are not bound yet.
+const LOOKUPS_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The checked addresses of a node. Each field is described at the field of [`NodeConfig`] with the same name.
 pub(super) struct Addresses {
@@ -83,8 +87,12 @@ impl Addresses {
 
     /// Checks the peers. The same list may be given to every node; `own` is this node's entry in it.
     fn check_peers(&self, me: NodeId, own: Option<String>) -> Result<(), ServiceError> {
-        let is_here = |address: &str| self.advertise.as_deref() == Some(address) || is_at(address, self.listen);
-        if let Some(own) = own.filter(|own| !is_here(own)) {
+        let deadline = Instant::now() + LOOKUPS_TIME_MAX;
+        let is_here = |address: &str| match self.advertise.as_deref() == Some(address) {
+            true => Some(true),
+            false => is_at(address, self.listen, deadline),
+        };
+        if let Some(own) = own.filter(|own| is_here(own) == Some(false)) {
             let conflict = match &self.advertise {
                 Some(advertise) => format!("advertises {advertise}; correct --peer, --advertise or --id"),
                 None => format!("listens on {}; correct --peer, --listen or --id", self.listen),
@@ -93,7 +101,7 @@ impl Addresses {
         }
         self.peers
             .iter()
-            .find(|(_, address)| is_here(address))
+            .find(|(_, address)| is_here(address) == Some(true))
             .map_or(Ok(()), |(other, address)| clash(me, *other, address))
     }
 
@@ -112,10 +120,10 @@ impl Addresses {
         let http = self.http;
         let own =
             self.advertise_http.clone().unwrap_or_else(|| default_http(http, self.listen, self.advertise.as_deref()));
-        let mut endpoints = Vec::new();
+        let (mut endpoints, deadline) = (Vec::new(), Instant::now() + LOOKUPS_TIME_MAX);
         for text in given {
             let (scheme, address) = parse_member(text, settings)?;
-            if address != own && !is_at(address, http) {
+            if address != own && is_at(address, http, deadline) != Some(true) {
                 endpoints.push(format!("{scheme}{address}"));
             }
         }
@@ -256,9 +264,17 @@ fn parse_member<'a>(text: &'a str, settings: &Settings) -> Result<(&'static str,
     }
 }
 
-/// Returns whether `named`, an IP address or a name that resolves now, refers to `address`.
-fn is_at(named: &str, address: SocketAddr) -> bool {
-    named == address.to_string() || named.to_socket_addrs().is_ok_and(|mut found| found.any(|found| found == address))
+/// Returns whether `named`, an IP address or a name that resolves now, refers to `address`. Returns `None` if DNS has
+/// not responded by the deadline.
+fn is_at(named: &str, address: SocketAddr, deadline: Instant) -> Option<bool> {
+    if let Ok(literal) = named.parse::<SocketAddr>() {
+        return Some(literal == address);
+    }
+    let (named, (sender, outcome)) = (named.to_owned(), mpsc::channel());
+    let look_up =
+        move || sender.send(named.to_socket_addrs().is_ok_and(|mut found| found.any(|found| found == address)));
+    std::thread::Builder::new().name("lookup".to_owned()).spawn(look_up).ok()?;
+    outcome.recv_timeout(deadline.saturating_duration_since(Instant::now())).ok()
 }
 
 fn parse_peer(text: &str) -> Result<(NodeId, String), &'static str> {

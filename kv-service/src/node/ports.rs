@@ -22,6 +22,8 @@ use crate::{certificates, file_limit};
 
 /// How long a step of the start may block before the temporary server responds. Until then, requests wait.
 const SILENCE_MAX: Duration = Duration::from_millis(500);
+/// How long a step of the start may delay a stop.
+const STOP_DELAY_MAX: Duration = Duration::from_secs(2);
 
 pub(super) struct Ports {
     http: Arc<Listener>,
@@ -87,6 +89,8 @@ impl Ports {
             http::serve(&listener, router, Box::pin(std::future::pending())).await;
         };
         temporary_server.spawn_on(server, self.http_threads.handle());
+        temporary_server.spawn_on(exit_if_stop_is_ignored(), self.http_threads.handle());
+        let _etcd_server = self.etcd.as_ref().map(|etcd| etcd.spawn_while_starting(progress.subscribe()));
         let serving = async {
             step_waits.notify_one();
             temporary_server.join_next().await
@@ -124,6 +128,15 @@ impl Ports {
         // A server's task fails only by a panic, which has been logged.
         let _ = tokio::join!(stop, http, native, etcd);
     }
+}
+
+/// Ends the process if it is asked to stop, and a step of its start keeps blocking. To the data, that is a crash.
+async fn exit_if_stop_is_ignored() {
+    let Ok(mut stop) = Stop::listen(false) else { return std::future::pending().await };
+    let reason = stop.requested().await;
+    tokio::time::sleep(STOP_DELAY_MAX).await;
+    crate::telemetry::print_last_line(format!("stopped during a slow step of the start: {reason:?}"));
+    std::process::exit(0)
 }
 
 /// Completes once the value is true, or its sender is gone.

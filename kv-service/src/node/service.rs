@@ -80,6 +80,7 @@ fn settings(config: &NodeConfig, ident: StoreIdent, cluster_id: ClusterId) -> Re
         reads: config.reads,
         request_timeout: config.request_timeout,
         election_timeout: config.timing.election_timeout,
+        progress_interval: config.etcd_progress_interval,
     })
 }
 

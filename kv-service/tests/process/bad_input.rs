@@ -144,3 +144,15 @@ async fn large_values_and_random_packets_do_not_disturb_a_cluster(engine: &'stat
 }
 
 with_each_engine!(large_values_and_random_packets_do_not_disturb_a_cluster);
+
+#[test]
+fn flags_of_etcd_and_files_of_ycsb_get_a_tip() {
+    let directory = tempfile::TempDir::new().unwrap();
+    for (line, tip) in [
+        ("get k --prefix", "use 'scan PREFIX'"),
+        ("--engine raft --initial-cluster a=http://h:2380", "--peer ID=HOST:PORT"),
+        ("bench --workload workloads/workloada", "--workload a"),
+    ] {
+        crate::cli::run(crate::cli::program(directory.path()).args(line.split(' '))).fails(2, &[tip]);
+    }
+}

@@ -58,6 +58,9 @@ pub fn one_line(error: &clap::Error, parser: &clap::Command, words: &[OsString])
         // Drop the parser's suggestion, which only compares spellings.
         parts.truncate(1);
         parts.push(tip);
+    } else if let Some(tip) = flag_tip(error, &path) {
+        parts.truncate(1);
+        parts.push(format!("tip: {tip}"));
     } else if let Some(word) = unknown
         && error.get(ContextKind::SuggestedSubcommand).is_none()
     {
@@ -85,6 +88,23 @@ fn equivalent(typed: &str, parser: &clap::Command) -> Option<String> {
     let (_, command) = EQUIVALENTS.iter().find(|(names, _)| names.contains(&typed))?;
     command.split(' ').try_fold(parser, |parent, name| parent.find_subcommand(name))?;
     Some(format!("tip: use '{command}'"))
+}
+
+/// Returns a tip if the error is about a flag or a value that another program has. `path` names the command.
+fn flag_tip(error: &clap::Error, path: &str) -> Option<&'static str> {
+    let Some(ContextValue::String(flag)) = error.get(ContextKind::InvalidArg) else { return None };
+    let is_file =
+        matches!(error.get(ContextKind::InvalidValue), Some(ContextValue::String(value)) if value.contains("workload"));
+    Some(match (path.trim_start(), flag.split([' ', '=']).next()?) {
+        ("get", "--prefix") => "use 'scan PREFIX'",
+        ("" | "node", "--initial-cluster") => {
+            "give each founder a number as its --id, and name all with --peer ID=HOST:PORT"
+        }
+        ("bench", "--workload") if is_file => {
+            "YCSB's files are not read; name a core workload by its letter, such as --workload a, and set --keys and --value-bytes"
+        }
+        _ => return None,
+    })
 }
 
 /// Returns the name that a misspelt word probably means. The parser's own suggestion misses swapped letters in short

@@ -9,6 +9,7 @@ mod filter_tests;
 mod filtered_socket;
 mod frames;
 mod metrics;
+mod starting;
 mod unsent;
 
 use std::convert::Infallible;
@@ -36,7 +37,8 @@ use kv_core::listener::{
 use kv_core::metrics::{Interface, Operation};
 use kv_core::{BoxError, Service};
 use parking_lot::Mutex;
-use tokio::task::JoinHandle;
+use tokio::sync::watch;
+use tokio::task::{JoinHandle, JoinSet};
 use tonic::Status;
 use tonic::body::Body;
 
@@ -77,6 +79,15 @@ impl EtcdPort {
     /// Returns the bound address, with the actual port if port 0 was requested.
     pub fn local_addr(&self) -> SocketAddr {
         self.listener.local_addr()
+    }
+
+    /// Serves `/livez`, and rejects other requests with `progress`, until the result is dropped. For the first second,
+    /// connections wait instead.
+    #[must_use]
+    pub fn spawn_while_starting(&self, progress: watch::Receiver<String>) -> JoinSet<()> {
+        let mut task = JoinSet::new();
+        task.spawn_on(starting::serve(self.listener.clone(), progress), &self.listener.runtime());
+        task
     }
 
     /// Spawns a task that serves the port until `stop` completes. The task then ends all streams, and waits up to five

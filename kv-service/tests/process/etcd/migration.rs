@@ -156,7 +156,7 @@ async fn a_killed_import_leaves_an_empty_cluster_and_can_be_repeated(engine: &'s
 }
 
 /// Returns a program that `scripts/get-etcd` has fetched. Debian 12's etcdctl cannot raise the revision of a snapshot.
-fn fetched(name: &str) -> PathBuf {
+pub fn fetched(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/etcd").join(name)
 }
 
@@ -217,6 +217,8 @@ async fn keys_and_leases_move_from_etcd_and_back_without_lower_revisions(engine:
     make_certificates(directory);
     let old = RealEtcd::start(directory, "old", None).await;
     etcdctl(directory, &format!("--endpoints {} snapshot save empty.db", old.plain.url()));
+    kv("snapshot restore empty.db --engine raft --data-dir restored".to_owned())
+        .fails(1, &["a snapshot of etcd", "import"]);
     node.put("deleted", "v").await.unwrap();
     let export = |to: &RealEtcd| kv(format!("export --from-etcd {} {}", node.address(), to.flags("to")));
     export(&old).fails(1, &["--bump-revision"]);

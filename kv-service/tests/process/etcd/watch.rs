@@ -144,8 +144,24 @@ async fn a_range_delete_that_is_larger_than_the_history_reaches_a_watch(engine: 
     assert_eq!(watch.versions_until(start_revision).await, [0]);
 }
 
+async fn an_idle_watch_reports_its_progress_at_the_interval_of_the_flag(engine: &'static str) {
+    let cluster = Cluster::start_with_etcd(engine, 1, &["--etcd-progress-interval-ms=200"]).await;
+    let node = cluster.etcd(1);
+    let request = serde_json::json!({"create_request": {"key": super::base64("k"), "progress_notify": true}});
+    let mut watch = node.post("/v3/watch", &request);
+    let mut next_events = || {
+        let response: serde_json::Value = serde_json::from_str(&watch.line().unwrap()).unwrap();
+        response["result"]["events"].as_array().map_or(0, Vec::len)
+    };
+    let since = std::time::Instant::now();
+    // The first response confirms the watch.
+    assert_eq!([next_events(), next_events()], [0, 0]);
+    assert!(since.elapsed().as_secs() < 30);
+}
+
 with_each_engine!(
     a_watch_resumes_after_the_leader_is_killed_and_ends_without_a_quorum,
+    an_idle_watch_reports_its_progress_at_the_interval_of_the_flag,
     a_watch_on_a_follower_has_exactly_the_later_http_writes_until_the_node_stops;
     except_quepaxa: [
         a_large_revision_comes_in_fragments_and_progress_follows_it,

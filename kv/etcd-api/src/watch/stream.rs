@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use etcd_proto::watch_request::Request;
 use etcd_proto::{ResponseHeader, WatchCreateRequest, WatchResponse};
@@ -24,8 +23,6 @@ use crate::backend::Slot;
 use crate::convert::{header, signed};
 use crate::{Client, Error, Need, Store};
 
-/// The interval at which an idle watch with `progress_notify` sends its revision.
-pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 /// The id in a response that belongs to no single watch.
 const NO_WATCH: i64 = -1;
 /// After this many turns, the stream checks for new requests again.
@@ -107,7 +104,8 @@ impl WatchStream {
     async fn run(&mut self, requests: Requests, sender: &mpsc::Sender<Batch>) -> Result<(), Status> {
         // Keep serving the watches after the client has closed its side of the stream.
         let mut requests = requests.chain(stream::pending());
-        let mut timer = tokio::time::interval_at(Instant::now() + PROGRESS_INTERVAL, PROGRESS_INTERVAL);
+        let interval = self.store.service.settings().progress_interval;
+        let mut timer = tokio::time::interval_at(Instant::now() + interval, interval);
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while let Ok(space) = sender.reserve().await {
             let mut request = None;

@@ -14,10 +14,12 @@ use tokio::sync::mpsc;
 use tonic::Code;
 
 use super::limits::{NODE_WATCHES_MAX, STREAMS_MAX};
-use super::stream::PROGRESS_INTERVAL;
 use super::*;
 use crate::test_node::TestNode;
 use crate::{Error, REQUEST_BYTES_MAX};
+
+/// The interval of the test node.
+const PROGRESS_INTERVAL: std::time::Duration = std::time::Duration::from_secs(60);
 
 const QUIET: Duration = Duration::from_millis(100);
 const PROGRESS: Kind = Kind::ProgressRequest(WatchProgressRequest {});
