@@ -30,11 +30,14 @@ pub(super) struct Greeted {
 }
 
 /// Returns the leader and its address, as this node knows them.
+///
+/// A removed node names no other leader, because it never learns of a later one. If that leader were removed too, it would
+/// refuse the client, and this node would send the client back to it forever.
 pub(super) fn leader(service: &Service) -> Leader {
-    let status = service.status().replica().engine;
-    let address =
-        status.leader.and_then(|node| status.membership.members.get(&node)).map(|member| member.address.clone());
-    Leader { node: status.leader, address }
+    let (me, status) = (service.settings().identity.node, service.status().replica().engine);
+    let node = status.leader.filter(|leader| *leader == me || status.membership.contains(me));
+    let address = node.and_then(|node| status.membership.members.get(&node)).map(|member| member.address.clone());
+    Leader { node, address }
 }
 
 /// Reads the client's hello and responds to it. Fails if the client is not served.

@@ -121,3 +121,15 @@ async fn an_oversized_frame_closes_the_connection_with_the_reason() {
     let closed = RawClient::connect(&FakeLog::alone()).exchange(&u32::MAX.to_le_bytes()).await;
     assert!(matches!(&closed, ServerMessage::Closed(reason) if reason.contains("over the limit")), "{closed:?}");
 }
+
+#[tokio::test]
+async fn a_removed_node_sends_no_client_to_the_leader_that_it_knew_last() {
+    use consensus_api::{Member, Membership, NodeId, StoreId};
+    let member = |node: u64| (NodeId(node), Member { address: format!("h:{node}"), store: StoreId(7), priority: 0 });
+    let log = FakeLog::alone();
+    for (nodes, expected) in [([1, 2], Some(NodeId(2))), ([2, 3], None)] {
+        log.status.lock().engine.membership = Membership::of_voters(nodes.map(member)).into();
+        log.status.lock().engine.leader = Some(NodeId(2));
+        assert_eq!(crate::native::hello::leader(&log.service()).node, expected);
+    }
+}
