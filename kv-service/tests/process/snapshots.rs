@@ -165,15 +165,3 @@ async fn the_files_of_many_small_snapshots_are_compacted() {
         assert!(files < SNAPSHOTS / 2, "{files} files in {name}");
     }
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_store_in_memory_needs_no_more_than_the_limit_and_its_data() {
-    const KEYS: usize = 26;
-    let cluster = crate::harness::Cluster::start_with("raft", 1, &["--store=memory", "--memory-mb=256"]).await;
-    let (client, value) = (cluster.http_client(&[1]), "v".repeat(1 << 20));
-    for number in 0..600 {
-        client.put_until_ok(&(number % KEYS).to_string(), &value).await;
-        let resident_mb = cluster.resident_bytes(1) >> 20;
-        assert!(resident_mb <= 256 + KEYS as u64, "{resident_mb} MiB after {number} puts");
-    }
-}

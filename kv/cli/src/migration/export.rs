@@ -2,7 +2,7 @@
 //!
 //! etcd's API cannot set a revision, so each key gets a new one. The etcd must therefore already be beyond the source's
 //! revision, with the older revisions compacted. Then no revision goes down, and an old watch gets an error.
-//! A [marker] makes the copy all or nothing.
+//! A marker key makes the copy all or nothing.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
