@@ -30,7 +30,7 @@ pub struct SnapshotFile {
     pub name: String,
     /// The length of the file, in bytes.
     pub bytes: u64,
-    /// The SHA-256 hash of the file.
+    /// The checksum of the file. The store chooses the function.
     pub checksum: [u8; 32],
 }
 

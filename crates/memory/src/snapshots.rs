@@ -19,7 +19,7 @@ use consensus_api::{
     TableBatch,
 };
 use parking_lot::Mutex;
-use sha2::{Digest, Sha256};
+use twox_hash::XxHash3_64;
 
 use crate::tables::{Contents, MemoryTables};
 
@@ -279,11 +279,19 @@ fn encode(contents: &Contents, applied: ReadApplied) -> Result<StoredSnapshot, M
     for rows in &all_rows {
         let file = encode_file(rows)?;
         let name = format!("{:06}", files.len());
-        files.push(SnapshotFile { name, bytes: file.len() as u64, checksum: Sha256::digest(file).into() });
+        files.push(SnapshotFile { name, bytes: file.len() as u64, checksum: checksum(&file) });
     }
     let membership = applied.membership.map(|applied| (*applied.latest).clone()).unwrap_or_default();
     let manifest = SnapshotManifest::new(applied.position, applied.log_time, membership, files)?;
     Ok(StoredSnapshot::new(Arc::new(manifest), all_rows))
+}
+
+/// Returns the checksum of a file. It must be much faster than writes, because the log and the replaced values stay in
+/// memory until the next snapshot is complete. With SHA-256 they grew to fifty times the size of the keys.
+fn checksum(file: &[u8]) -> [u8; 32] {
+    let mut checksum = [0; 32];
+    checksum[..8].copy_from_slice(&XxHash3_64::oneshot(file).to_le_bytes());
+    checksum
 }
 
 fn encode_file(rows: &Rows) -> Result<Vec<u8>, CodecError> {
@@ -321,7 +329,7 @@ fn decode(snapshot: &IncomingSnapshot, applied: ReadApplied) -> Result<(Contents
         let bytes = usize::try_from(file.bytes).unwrap_or(usize::MAX);
         let (read, after) = rest.split_at_checked(bytes).ok_or_else(|| damaged(&file.name, "it ends early"))?;
         rest = after;
-        if <[u8; 32]>::from(Sha256::digest(read)) != file.checksum {
+        if checksum(read) != file.checksum {
             return Err(damaged(&file.name, "its checksum is wrong"));
         }
         let rows: Rows = codec::decode(read).map_err(|error| damaged(&file.name, &error.to_string()))?;

@@ -20,6 +20,13 @@ pub struct Mark {
     offset: u64,
 }
 
+/// Reads a field of a process's memory use, such as `VmRSS:`.
+pub fn memory_bytes(pid: u32, field: &str) -> u64 {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+    let line = status.lines().find(|line| line.starts_with(field)).unwrap();
+    1024 * line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap()
+}
+
 impl Cluster {
     /// The last lines of every node's log.
     pub fn logs(&self) -> String {
@@ -75,9 +82,7 @@ impl Cluster {
     }
 
     pub fn resident_bytes(&self, id: u64) -> u64 {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.pid(id))).unwrap();
-        let line = status.lines().find(|line| line.starts_with("VmRSS:")).unwrap();
-        1024 * line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap()
+        memory_bytes(self.pid(id), "VmRSS:")
     }
 
     /// Runs `inspect` on a stopped node's data directory; it must find no damage.

@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
 
+use crate::cli::{Running, program};
 use crate::harness::Cluster;
-use crate::observe::{data_files, disk_usage, file_names, log_field};
+use crate::observe::{data_files, disk_usage, file_names, log_field, memory_bytes};
 use crate::writers::{Writers, check};
 
 const CONNECTIONS: usize = 128;
@@ -164,4 +165,20 @@ async fn the_files_of_many_small_snapshots_are_compacted() {
         let files = data_files(&snapshots.join(&name)).len();
         assert!(files < SNAPSHOTS / 2, "{files} files in {name}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_in_memory_needs_no_more_than_the_limit_and_its_data() {
+    const KEYS: usize = 26;
+    let cluster = Cluster::new("raft", 1, &[]);
+    let mut command = program(cluster.directory.path());
+    command.args(["--engine=raft", "--store=memory", "--memory-mb=256"]);
+    let node = Running::start(command.args(["--listen", &cluster.address(1), "--http", &cluster.http(1)]));
+    let (client, value) = (cluster.http_client(&[1]), "v".repeat(1 << 20));
+    for number in 0..600 {
+        client.put_until_ok(&(number % KEYS).to_string(), &value).await;
+    }
+    let peak_mb = memory_bytes(node.child.id(), "VmHWM:") >> 20;
+    assert_eq!(node.interrupt(), Some(0));
+    assert!(peak_mb <= 256 + KEYS as u64, "{peak_mb} MiB");
 }
