@@ -288,11 +288,14 @@ soak: deps
 	$(BUILD) --bin kv-service --bin soak
 	target/release/soak --minutes $(MINUTES) --engine $(ENGINE) $(SEED:%=--seed %)
 
+# One engine after the other, because fifteen nodes would compete for a small machine's cores.
 soak-long: ENGINE = all
 soak-long: MINUTES = 30
 soak-long: deps
 	$(BUILD) --bin kv-service --bin soak
-	target/release/soak long --minutes $(MINUTES) --throttle $(THROTTLE) --store-mb $(STORE_MB) --engine $(ENGINE) $(SEED:%=--seed %)
+	for engine in $(ENGINE:all=raft paxos quepaxa); do \
+		target/release/soak long --minutes $(MINUTES) --throttle $(THROTTLE) --store-mb $(STORE_MB) --engine $$engine $(SEED:%=--seed %) || exit; \
+	done
 
 overload: ENGINE = all
 overload: deps
