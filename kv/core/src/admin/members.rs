@@ -26,12 +26,7 @@ impl Admin {
         deadline: Instant,
         wanted: impl FnOnce(&AppliedMembership) -> Result<Vec<MemberChange>, E>,
     ) -> Result<(), E> {
-        let (backend, settings) = (&self.backend, &self.backend.settings);
-        let members = StableMembers::read(&*backend.log, settings.reads, settings.request_timeout, deadline).await;
-        let members = members.map_err(|error| match error {
-            RequestError::Rejected(pending @ Rejection::ChangePending) => Error::Log(pending),
-            error => backend.read_error(error),
-        })?;
+        let (backend, members) = (&self.backend, self.stable_members(deadline).await?);
         // Authorize again, because the request may have waited for minutes.
         self.auth.authorize(principal, Need::CLUSTER_ADMIN).await.map_err(Error::from)?;
         let changes = wanted(members.applied())?;
@@ -41,6 +36,23 @@ impl Admin {
                 ChangeError::Request(error) => backend.write_error(error).into(),
             },
         )
+    }
+
+    /// Waits until this node's status shows every membership change that has completed, and no change is in progress.
+    ///
+    /// # Errors
+    /// The errors of a linearizable read; [`Error::Log`] if a change is still in progress at the deadline.
+    pub async fn confirm_members(&self, deadline: Instant) -> Result<(), Error> {
+        self.stable_members(deadline).await.map(drop)
+    }
+
+    async fn stable_members(&self, deadline: Instant) -> Result<StableMembers<'_>, Error> {
+        let (backend, settings) = (&self.backend, &self.backend.settings);
+        let members = StableMembers::read(&*backend.log, settings.reads, settings.request_timeout, deadline).await;
+        members.map_err(|error| match error {
+            RequestError::Rejected(pending @ Rejection::ChangePending) => Error::Log(pending),
+            error => backend.read_error(error),
+        })
     }
 
     /// Removes a member.

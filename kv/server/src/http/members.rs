@@ -8,7 +8,8 @@ use std::time::Duration;
 use axum::extract::{Path, Request, State};
 use consensus_api::{Member, NodeId};
 use kv_api::protocol::{
-    FounderReply, MemberAddedReply, MemberRequest, MembersReply, REDIRECT_PARAMETER, TIMEOUT_PARAMETER,
+    CONSISTENCY_PARAMETER, FounderReply, MemberAddedReply, MemberRequest, MembersReply, REDIRECT_PARAMETER,
+    TIMEOUT_PARAMETER,
 };
 use kv_core::admin::member_id;
 use tokio::time::Instant;
@@ -26,8 +27,16 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(600);
 
 /// Serves `GET /v1/members`.
 pub(super) async fn members(State(context): SharedContext, request: Request) -> ApiResult {
-    let query = Query::parse(request.uri(), &[REDIRECT_PARAMETER])?;
+    let query = Query::parse(request.uri(), &[CONSISTENCY_PARAMETER, REDIRECT_PARAMETER])?;
     redirect::unless_leader(&context, &request, &query)?;
+    match query.bytes(CONSISTENCY_PARAMETER).as_deref() {
+        None | Some(b"stale") => {}
+        Some(b"linearizable") => {
+            let confirmed = context.service.admin().confirm_members(Instant::now() + context.timeout()).await;
+            confirmed.map_err(|error| context.error(error))?;
+        }
+        Some(_) => return Err(ApiError::bad_input("invalid consistency; use stale or linearizable")),
+    }
     read_response(&reply(&context))
 }
 

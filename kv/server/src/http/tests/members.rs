@@ -81,6 +81,16 @@ async fn a_voter_that_is_being_removed_is_outgoing() {
     assert_eq!(changes(&node), 0);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_linearizable_list_of_the_members_waits_until_no_change_is_in_progress() {
+    const PATH: &str = "/v1/members?consistency=linearizable";
+    let node = cluster(&[]);
+    assert_eq!(node.get(PATH).await.ok().json()["version"], 3);
+    node.get("/v1/members?consistency=lease").await.is_error(400, ErrorCode::BadInput);
+    node.change_status(|status| status.engine.is_changing = true);
+    node.get(PATH).await.is_error(409, ErrorCode::ChangePending);
+}
+
 #[tokio::test]
 async fn a_node_is_added_as_a_learner_promoted_and_removed() {
     let node = cluster(&[]);
