@@ -60,7 +60,7 @@ pub(crate) async fn find_cluster<S: NodeStore>(
     waiting_for: &watch::Sender<String>,
 ) -> Result<Ready<S>, ServiceError> {
     let Some(members) = &config.join else { return Ok(listening.bootstrap().await?) };
-    if let Some(cluster) = ident.cluster {
+    if let Some(cluster) = ident.cluster.filter(|_| config.pods.is_none()) {
         tracing::info!(%cluster, "the data directory already belongs to a cluster, so --join has no effect");
     }
     Ok(listening.join(async |request| Ok(join::join(members, certificates, &request, waiting_for).await?)).await?)

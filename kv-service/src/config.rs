@@ -19,6 +19,7 @@ use transport_quic::REPLICATION_STREAMS_MAX;
 use crate::engine_options;
 use crate::engines;
 use crate::error::ServiceError;
+use crate::pods::PodsConfig;
 use crate::settings::Settings;
 use crate::store::{self, StoreKind};
 use crate::telemetry::Telemetry;
@@ -57,6 +58,8 @@ pub(crate) struct NodeConfig {
     pub peers: BTreeMap<NodeId, String>,
     /// How to join a running cluster; `None` for a founder.
     pub join: Option<Join>,
+    /// The set of pods that this node belongs to. Its start then chooses `node`, `peers` and `join`.
+    pub pods: Option<PodsConfig>,
     /// The directory of the certificates. `None` means development certificates.
     pub tls_dir: Option<PathBuf>,
     pub reads: ReadMode,
@@ -123,6 +126,7 @@ impl NodeConfig {
         let limits = limits(&settings)?;
         let reads = read_mode(settings.reads.as_deref().unwrap_or("index"), engine)?;
         let timing = timing(&settings, reads)?;
+        let pods = PodsConfig::check(&settings)?;
         let node = NodeId(in_range("id", settings.id.unwrap_or(1), 1, u64::MAX)?);
         let Addresses { listen, http, advertise, advertise_http, etcd, advertise_etcd, http_names, peers, join } =
             Addresses::check(&settings, node)?;
@@ -143,6 +147,7 @@ impl NodeConfig {
             data_dir: settings.data_dir.unwrap_or_else(|| PathBuf::from("./quorate-data")),
             join,
             peers,
+            pods,
             tls_dir: settings.tls_dir,
             reads,
             write_quorum: write_quorum(settings.write_quorum, engine)?,

@@ -73,9 +73,9 @@ pub enum ServiceError {
         /// The message of the failure.
         reason: String,
     },
-    /// The node has stopped because its tables are damaged, and its next start repairs them.
-    #[error("the tables are damaged; start the node again, which repairs them")]
-    Restart,
+    /// The node has stopped for this reason, which its next start removes.
+    #[error("{0}; start the node again")]
+    Restart(&'static str),
     /// A client command failed.
     #[error(transparent)]
     Cli(#[from] kv_cli::CliError),

@@ -29,7 +29,7 @@ pub(crate) async fn open_store<S: NodeStore>(
     waiting_for: &watch::Sender<String>,
 ) -> Result<S, ServiceError> {
     crate::init::check(config)?;
-    check_closed_store::<S>(config, certificates)?;
+    check_closed_store(config, certificates)?;
     let Some(join) = &config.join else {
         let named = config.engine.ok_or_else(engines::none_chosen)?;
         return S::open(config, named).or_else(|error| match S::stored_engine(config) {
@@ -54,11 +54,12 @@ pub(crate) async fn open_store<S: NodeStore>(
 
 /// Rejects flags that contradict the store's cluster. This runs before the store is opened, because opening writes to
 /// it.
-fn check_closed_store<S: NodeStore>(config: &NodeConfig, certificates: &Certificates) -> Result<(), ServiceError> {
+fn check_closed_store(config: &NodeConfig, certificates: &Certificates) -> Result<(), ServiceError> {
     if config.engine_options.is_empty() && config.write_quorum.fixed_size().is_none() {
         return Ok(());
     }
-    let Some(ident) = S::stored_ident(config) else { return Ok(()) };
+    // Opening the store reports an unreadable identity.
+    let Ok(Some(ident)) = crate::store::read_ident(config) else { return Ok(()) };
     Ok(bootstrap::builder(config, engines::factory(ident.owner.engine)?, certificates).check(&ident)?)
 }
 

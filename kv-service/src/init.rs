@@ -3,16 +3,20 @@
 //! A blank data directory may be new, or it may be a lost or unmounted disk. Only the operator knows which. So a
 //! deployed founder, which has `--config` or `--tls-dir`, starts only on a directory that `--init` or a restore has
 //! created. `--init` exits instead of running the node, and is neither a setting of the file nor a variable, so it
-//! cannot stay in a configuration. Nodes for experiments, and nodes that join, create their directories themselves.
+//! cannot stay in a configuration. Nodes for experiments, nodes that join, and pods create
+//! their directories themselves.
 
 use kv_cli::commands::output;
 
 use crate::config::NodeConfig;
 use crate::error::ServiceError;
-use crate::store::{self, StoreKind};
+use crate::store;
 
 /// Creates the data directory of a founder.
 pub(crate) fn run(config: &NodeConfig) -> Result<(), ServiceError> {
+    if config.pods.is_some() {
+        return Err(ServiceError::Usage("pods bootstrap their cluster by themselves; leave out --init".to_owned()));
+    }
     if config.store.is_volatile() || config.join.is_some() {
         let message = "--init is only for a founder that keeps its data on disk; start this node without it";
         return Err(ServiceError::Usage(message.to_owned()));
@@ -34,7 +38,7 @@ pub(crate) fn run(config: &NodeConfig) -> Result<(), ServiceError> {
 /// Refuses to let a deployed node bootstrap a cluster on a blank directory. Writes nothing.
 pub(crate) fn check(config: &NodeConfig) -> Result<(), ServiceError> {
     let is_deployed = config.has_config_file || config.tls_dir.is_some();
-    if !is_deployed || config.join.is_some() || !is_blank(config) {
+    if !is_deployed || config.join.is_some() || config.pods.is_some() || !is_blank(config) {
         return Ok(());
     }
     Err(ServiceError::Failed(format!(
@@ -46,9 +50,5 @@ pub(crate) fn check(config: &NodeConfig) -> Result<(), ServiceError> {
 
 /// Returns whether the node has a data directory without a store. An unreadable directory is not blank.
 fn is_blank(config: &NodeConfig) -> bool {
-    match config.store {
-        #[cfg(feature = "rocksdb")]
-        StoreKind::Disk => matches!(store::disk::read_ident(&config.data_dir), Ok(None)),
-        StoreKind::Memory => false,
-    }
+    !config.store.is_volatile() && matches!(store::read_ident(config), Ok(None))
 }

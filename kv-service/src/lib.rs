@@ -31,6 +31,7 @@ mod join;
 mod node;
 mod node_store;
 mod peers;
+mod pods;
 mod replica_settings;
 mod restart;
 mod settings;

@@ -20,6 +20,7 @@ mod service;
 use std::sync::Arc;
 
 use consensus_api::{ReplicatedLog, Transport};
+use futures_util::future::OptionFuture;
 use kv_cli::stop::{Stop, StopReason};
 use kv_core::Service;
 use kv_core::certificates::Certificates;
@@ -32,6 +33,7 @@ use transport_quic::QuicTransport;
 use crate::config::NodeConfig;
 use crate::error::ServiceError;
 use crate::node_store::NodeStore;
+use crate::pods::Pod;
 use crate::store::{self, StoreKind};
 use crate::{bootstrap, engines, first_engine, users};
 use ports::Ports;
@@ -52,7 +54,7 @@ pub(crate) async fn run(mut config: NodeConfig) -> Result<(), ServiceError> {
     outcome.map_err(|error| run.failed(error))
 }
 
-async fn run_on<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
+async fn run_on<S: NodeStore>(mut config: NodeConfig) -> Result<(), ServiceError> {
     let hang_ups = kv_cli::stop::hang_ups()?;
     kv_cli::stop::ignore_other_signals()?;
     let (ports, certificates) = Ports::bind(&config).await?;
@@ -63,7 +65,13 @@ async fn run_on<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
         background.spawn(certificates.clone().watch(directory));
     }
     let mut stop = Stop::listen(config.exit_with_parent)?;
-    let found = find_cluster::<S>(&config, &ports, &certificates, &mut stop, &mut background).await?;
+    let pod = Pod::new(&config, &certificates)?;
+    let found = match &pod {
+        Some(pod) => {
+            find_cluster_as_pod::<S>(pod, &mut config, &ports, &certificates, &mut stop, &mut background).await?
+        }
+        None => find_cluster::<S>(&config, &ports, &certificates, &mut stop, &mut background).await?,
+    };
     let Some(InCluster { store, transport, ready }) = found else { return Ok(()) };
     if store.has_users() {
         transport.mark_has_users();
@@ -86,7 +94,7 @@ async fn run_on<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
     let etcd_url = ports.etcd_address().map(|address| config.advertised_etcd(address));
     let wants_vote = config.join.as_ref().is_some_and(|join| !join.learner);
     let mut outcome = Ok(());
-    let stopping = async { outcome = until_stopped(&node, service.failure().subscribe(), &mut stop).await };
+    let stopping = async { outcome = until_stopped(&node, &service, pod.as_ref(), &mut stop).await };
     tokio::select! {
         () = ports.serve(service.clone(), stopping) => {}
         () = service.run(wants_vote, etcd_url) => {}
@@ -134,6 +142,34 @@ async fn find_cluster<S: NodeStore>(
     Ok(Some(InCluster { store, transport, ready: ready? }))
 }
 
+/// Like [`find_cluster`], after the pod has chosen its identity. A founder records its cluster before it serves.
+async fn find_cluster_as_pod<S: NodeStore>(
+    pod: &Pod,
+    config: &mut NodeConfig,
+    ports: &Ports,
+    certificates: &Certificates,
+    stop: &mut Stop,
+    background: &mut JoinSet<()>,
+) -> Result<Option<InCluster<S>>, ServiceError> {
+    let progress = watch::Sender::new("this pod is looking for its cluster; retry later".to_owned());
+    let Some(identified) = ports.wait_for(pod.identify(config, &progress), &progress, stop).await else {
+        return Ok(None);
+    };
+    identified?;
+    let found = tokio::select! {
+        found = find_cluster::<S>(config, ports, certificates, stop, background) => found?,
+        () = pod.until_bootstrap_is_obsolete(config) => return Err(restart("the set has changed during the bootstrap")),
+    };
+    let Some(founder) = found.as_ref().filter(|_| config.join.is_none()) else { return Ok(found) };
+    progress.send_replace("this pod is recording its cluster in Kubernetes; retry later".to_owned());
+    Ok(ports.wait_for(pod.record(founder.ready.cluster()), &progress, stop).await.and(found))
+}
+
+fn restart(reason: &'static str) -> ServiceError {
+    tracing::warn!("restarting, because {reason}");
+    ServiceError::Restart(reason)
+}
+
 fn log_start(service: &Service, ports: &Ports) {
     let (status, identity) = (service.status().replica(), service.settings().identity);
     let (engine, era) = (status.engine_name, status.engine.ballot.era().number);
@@ -144,13 +180,13 @@ fn stop_error(error: StopError) -> ServiceError {
     ServiceError::Stopped { reason: error.to_string() }
 }
 
-/// Waits until the node is asked to stop or fails. If it is asked to stop, it transfers leadership first.
-async fn until_stopped(
-    node: &Node,
-    mut failure: watch::Receiver<Option<String>>,
-    stop: &mut Stop,
-) -> Result<(), ServiceError> {
+/// Waits until the node is asked to stop or fails. If it is asked to stop, it transfers leadership first, and a pod
+/// leaves a set that has shrunk.
+async fn until_stopped(node: &Node, service: &Service, pod: Option<&Pod>, stop: &mut Stop) -> Result<(), ServiceError> {
+    let mut failure = service.failure().subscribe();
+    let mut removal = std::pin::pin!(OptionFuture::from(pod.map(|pod| pod.until_removed(service))));
     tokio::select! {
+        Some(()) = &mut removal, if pod.is_some() => Err(restart("this node was removed, but its pod belongs to the set")),
         Ok(()) = failure.changed() => {
             let reason = failure.borrow().clone().unwrap_or_default();
             Err(ServiceError::Stopped { reason })
@@ -161,8 +197,14 @@ async fn until_stopped(
             // If the supervisor is gone, all local nodes stop, so no node could take over. Otherwise keep serving
             // clients until another node leads.
             if reason != StopReason::ParentGone {
+                let handing_over = async {
+                    OptionFuture::from(pod.map(|pod| pod.leave_if_shrunk(service))).await;
+                    node.transfer_before_shutdown().await;
+                };
                 tokio::select! {
-                    () = node.transfer_before_shutdown() => {}
+                    () = handing_over => {}
+                    // A leader removes members until it stops, including itself.
+                    Some(()) = &mut removal, if pod.is_some() => {}
                     again = stop.requested() => tracing::info!(reason = ?again, "stopping at once"),
                 }
             }

@@ -5,7 +5,7 @@ mod rocks;
 
 use std::sync::Arc;
 
-use consensus_api::{EngineName, Era, StoreId, StoreIdent, StoreOwner};
+use consensus_api::{EngineName, Era, StoreId, StoreOwner};
 use kv_core::admin::Backups;
 use kv_core::space::Disk;
 use kv_machine::read_applied;
@@ -34,10 +34,6 @@ pub(crate) trait NodeStore: SupervisedStore + Sized {
     /// Reads the engine from the node's closed store. Returns `None` if the store is blank, and fails if it is
     /// unreadable.
     fn stored_engine(config: &NodeConfig) -> Result<Option<StoredEngine>, ServiceError>;
-
-    /// Reads the identity of the node's closed store. Returns `None` if the store is blank or unreadable, which
-    /// [`open`](NodeStore::open) reports.
-    fn stored_ident(config: &NodeConfig) -> Option<StoreIdent>;
 
     /// Returns the snapshots that can be downloaded as backups, or `None` if the store cannot export snapshots.
     fn backups(&self) -> Option<Arc<dyn Backups>>;
@@ -69,10 +65,6 @@ impl NodeStore for MemoryStore {
 
     fn stored_engine(_: &NodeConfig) -> Result<Option<StoredEngine>, ServiceError> {
         Ok(None)
-    }
-
-    fn stored_ident(_: &NodeConfig) -> Option<StoreIdent> {
-        None
     }
 
     fn backups(&self) -> Option<Arc<dyn Backups>> {

@@ -1,4 +1,5 @@
-//! Restarts a node that has found damage in its tables while it ran, so that its next start repairs them.
+//! Restarts a node that has found damage in its tables while it ran, so that its next start repairs them. A
+//! [pod](crate::pods) restarts in the same way when it needs another identity.
 //!
 //! The process replaces itself by the same program with the same arguments. It keeps its process id, so it needs no
 //! supervisor, and nothing that was read from the damaged tables stays in memory.
@@ -39,13 +40,13 @@ impl Run {
             return error;
         }
         tracing::warn!(%error, "restarting to repair the tables");
-        ServiceError::Restart
+        ServiceError::Restart("the tables need a repair")
     }
 }
 
 /// Replaces this process if the error asks for a restart. Otherwise, or if that fails, returns the error to report.
 pub(crate) fn if_requested(error: ServiceError, arguments: &[OsString]) -> ServiceError {
-    let (ServiceError::Restart, [name, rest @ ..]) = (&error, arguments) else { return error };
+    let (ServiceError::Restart(_), [name, rest @ ..]) = (&error, arguments) else { return error };
     let source = Command::new(program(std::env::current_exe().ok())).arg0(name).args(rest).exec();
     ServiceError::Failed(format!("the node cannot restart itself ({source}): {error}"))
 }

@@ -58,6 +58,11 @@ pub(crate) struct Settings {
     /// Join a running cluster: the HTTP addresses of one or more members. Requires an empty data directory
     #[arg(long, env = "QUORATE_JOIN", value_name = "HOST:PORT", value_delimiter = ',', help_heading = CLUSTER)]
     pub(crate) join: Option<Vec<String>>,
+    /// Run as one of the pods NAME-0, NAME-1 and so on, which bootstrap, join and leave by themselves. --advertise names
+    /// this pod. The value is their number, or 'kubernetes' to follow the size of their StatefulSet
+    #[arg(long, env = "QUORATE_PODS", value_name = "NUMBER|kubernetes", help_heading = CLUSTER)]
+    #[serde(deserialize_with = "number_or_text_in_file")]
+    pub(crate) pods: Option<String>,
     /// With --join: stay a learner, which receives the log and does not vote
     #[arg(
         long,
@@ -255,6 +260,13 @@ impl Settings {
             ServiceError::Usage(format!("{name}:{line}: {reason}; correct that line"))
         })
     }
+}
+
+fn number_or_text_in_file<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    Ok(Some(match toml::Value::deserialize(deserializer)? {
+        toml::Value::String(text) => text,
+        other => other.to_string(),
+    }))
 }
 
 /// Reads a duration of the configuration file: a number of milliseconds, or a string with a unit.

@@ -5,8 +5,10 @@
 //!   --store memory   lost when the process ends             always available, and the default without that feature
 //! ```
 
+use consensus_api::StoreIdent;
 use rustix::fs::Mode;
 
+use crate::config::NodeConfig;
 use crate::error::ServiceError;
 
 /// The disk store, for commands that work on a data directory.
@@ -48,6 +50,15 @@ impl StoreKind {
     /// Returns whether the data is lost when the process ends.
     pub(crate) fn is_volatile(self) -> bool {
         self == StoreKind::Memory
+    }
+}
+
+/// Reads the identity of the node's closed store. Returns `None` if the store is blank, and fails if it is unreadable.
+pub(crate) fn read_ident(config: &NodeConfig) -> Result<Option<StoreIdent>, ServiceError> {
+    match config.store {
+        #[cfg(feature = "rocksdb")]
+        StoreKind::Disk => disk::read_ident(&config.data_dir).map_err(ServiceError::storage),
+        StoreKind::Memory => Ok(None),
     }
 }
 

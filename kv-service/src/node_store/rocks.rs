@@ -3,9 +3,7 @@
 use std::io::Write;
 use std::sync::Arc;
 
-use consensus_api::{
-    ClusterId, EngineName, SnapshotId, SnapshotManifest, SnapshotStore, Store, StoreIdent, StoreOwner,
-};
+use consensus_api::{ClusterId, EngineName, SnapshotId, SnapshotManifest, SnapshotStore, Store, StoreOwner};
 use kv_core::BoxError;
 use kv_core::admin::Backups;
 use kv_core::memory::Share;
@@ -43,10 +41,6 @@ impl NodeStore for RocksStore {
             ident => ident,
         };
         Ok(ident.map(|ident| StoredEngine { first: ident.owner.engine, era, is_member }))
-    }
-
-    fn stored_ident(config: &NodeConfig) -> Option<StoreIdent> {
-        storage_rocks::read_ident(&config.data_dir).ok().flatten()
     }
 
     fn backups(&self) -> Option<Arc<dyn Backups>> {

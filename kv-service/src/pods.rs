@@ -1,0 +1,181 @@
+//! `--pods`: a node that manages its own membership as one of the numbered pods `NAME-0`, `NAME-1` and so on.
+//!
+//! A pod's name outlives its disk, but a node id must not: the node would have forgotten its votes. So the name only
+//! determines the address, and a pod gets a new id with each new data directory.
+//!
+//! | module | concern |
+//! | --- | --- |
+//! | [`names`] | the addresses of the pods, and their node ids |
+//! | [`kubernetes`] | the size of the set, and the record that its cluster was bootstrapped |
+//! | [`survey`] | what the other pods say about the cluster |
+//! | [`start`] | whether a pod bootstraps, joins, resumes or waits |
+//! | [`membership`] | leaving when the set shrinks, and returning after a removal |
+
+mod kubernetes;
+mod membership;
+mod names;
+mod start;
+mod survey;
+
+use std::time::Duration;
+
+use consensus_api::{ClusterId, MEMBERS_MAX};
+use kv_core::certificates::Certificates;
+
+use crate::config::NodeConfig;
+use crate::error::ServiceError;
+use crate::settings::Settings;
+use kubernetes::{ApiError, Kubernetes};
+use names::PodNames;
+
+/// The pause between two looks at the set or at the other pods.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The checked value of `--pods`, and the names that follow from `--advertise`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct PodsConfig {
+    names: PodNames,
+    /// The number of pods, or `None` if Kubernetes is asked for it.
+    fixed_size: Option<usize>,
+}
+
+impl PodsConfig {
+    /// Returns `None` without `--pods`.
+    pub(crate) fn check(settings: &Settings) -> Result<Option<PodsConfig>, ServiceError> {
+        let Some(given) = settings.pods.as_deref() else { return Ok(None) };
+        let usage = |message: String| Err(ServiceError::Usage(message));
+        let conflicts = [
+            ("id", settings.id.is_some()),
+            ("peer", settings.peers.is_some()),
+            ("join", settings.join.is_some()),
+            ("learner", settings.learner.is_some()),
+        ];
+        if let Some((flag, _)) = conflicts.iter().find(|(_, is_set)| *is_set) {
+            return usage(format!("with --pods a node finds its id and its peers by itself; leave out --{flag}"));
+        }
+        let Some(names) = settings.advertise.as_deref().and_then(PodNames::parse) else {
+            return usage(format!(
+                "--pods needs a host name that ends its first label with the pod's number, below {MEMBERS_MAX}; add \
+                 for example --advertise quorate-0.quorate.default.svc:7001"
+            ));
+        };
+        if settings.tls_dir.is_none() && settings.insecure != Some(true) {
+            return usage("--pods needs certificates; add --tls-dir DIR, or --insecure in a trusted network".into());
+        }
+        let least = names.ordinal + 1;
+        match given.parse() {
+            Ok(size) if (least..=MEMBERS_MAX).contains(&size) => Ok(Some(PodsConfig { names, fixed_size: Some(size) })),
+            _ if given == "kubernetes" => Ok(Some(PodsConfig { names, fixed_size: None })),
+            _ => usage(format!(
+                "--pods is '{given}'; for this pod it must be kubernetes, or a number between {least} and {MEMBERS_MAX}"
+            )),
+        }
+    }
+
+    /// Returns the host name of this pod.
+    pub(crate) fn host(&self) -> String {
+        self.names.host(self.names.ordinal)
+    }
+}
+
+/// The source of the number of pods.
+enum Set {
+    Fixed(usize),
+    Kubernetes(Box<Kubernetes>),
+}
+
+/// This node as a pod of its set.
+pub(crate) struct Pod {
+    names: PodNames,
+    set: Set,
+    /// The HTTP port of every pod.
+    http_port: u16,
+    requires_https: bool,
+    certificates: Certificates,
+}
+
+impl Pod {
+    /// Returns `None` without `--pods`. Fails if Kubernetes is to be asked, but the process has no service account.
+    pub(crate) fn new(config: &NodeConfig, certificates: &Certificates) -> Result<Option<Pod>, ServiceError> {
+        let Some(PodsConfig { names, fixed_size }) = config.pods.clone() else { return Ok(None) };
+        let set = match fixed_size {
+            Some(size) => Set::Fixed(size),
+            None => Set::Kubernetes(Box::new(Kubernetes::in_pod(&names.set)?)),
+        };
+        let (http_port, requires_https) = (config.http.port(), config.tls_dir.is_some());
+        Ok(Some(Pod { names, set, http_port, requires_https, certificates: certificates.clone() }))
+    }
+
+    /// Returns the number of pods that the set should have.
+    async fn size(&self) -> Result<usize, ApiError> {
+        match &self.set {
+            Set::Fixed(size) => Ok(*size),
+            Set::Kubernetes(api) => Ok(api.replicas().await?.min(MEMBERS_MAX)),
+        }
+    }
+
+    /// Returns whether the set is known to have had a cluster. A set of a fixed size keeps no such record.
+    async fn was_bootstrapped(&self) -> Result<bool, ApiError> {
+        match &self.set {
+            Set::Fixed(_) => Ok(false),
+            Set::Kubernetes(api) => Ok(api.cluster_id().await?.is_some()),
+        }
+    }
+
+    /// Records that the set has a cluster, and retries until that succeeds.
+    pub(crate) async fn record(&self, cluster: ClusterId) {
+        let Set::Kubernetes(api) = &self.set else { return };
+        let mut warning = Warning::default();
+        while let Err(error) = api.set_cluster_id(cluster).await {
+            warning.log(&error.to_string());
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn endpoint(&self, ordinal: usize) -> String {
+        let scheme = if self.requires_https { "https://" } else { "" };
+        format!("{scheme}{}:{}", self.names.host(ordinal), self.http_port)
+    }
+
+    /// Returns the ordinals of the other pods in a set of this size.
+    fn others(&self, size: usize) -> impl Iterator<Item = usize> {
+        (0..size).filter(|ordinal| *ordinal != self.names.ordinal)
+    }
+}
+
+/// Logs the warnings of a loop, without repetitions.
+#[derive(Default)]
+struct Warning(String);
+
+impl Warning {
+    fn log(&mut self, text: &str) {
+        if self.0 != text {
+            tracing::warn!("{text}");
+            text.clone_into(&mut self.0);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+
+    #[test]
+    fn wrong_flags_of_a_pod_get_an_error_that_names_the_remedy() {
+        let (pods, advertise) = (Some("3".to_owned()), Some("db-2.db:7001".to_owned()));
+        let good = Settings { pods, advertise, insecure: Some(true), ..Settings::default() };
+        assert_eq!(PodsConfig::check(&good).unwrap().unwrap().host(), "db-2.db");
+        for (settings, remedy) in [
+            (Settings { id: Some(3), ..good.clone() }, "leave out --id"),
+            (Settings { advertise: Some("db:7001".into()), ..good.clone() }, "--advertise quorate-0"),
+            (Settings { insecure: None, ..good.clone() }, "--tls-dir"),
+            (Settings { pods: Some("2".into()), ..good.clone() }, "between 3 and 32"),
+            (Settings { pods: Some("k8s".into()), ..good.clone() }, "must be kubernetes"),
+        ] {
+            let error = PodsConfig::check(&settings).unwrap_err().to_string();
+            assert!(error.contains(remedy), "{error}");
+        }
+    }
+}
