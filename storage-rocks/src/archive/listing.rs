@@ -128,3 +128,20 @@ pub(super) fn can_link(file: &Path) -> Result<bool, StorageError> {
     tracing::warn!(error = %source, "cannot create hard links; entries are written twice");
     Ok(false)
 }
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+
+    #[test]
+    fn a_file_system_that_does_not_permit_hard_links_is_refused() {
+        // A link to a directory fails with `EPERM`, as every link does on FAT.
+        let root = tempfile::tempdir().unwrap();
+        let (file, directory) = (root.path().join("file"), root.path().join("directory"));
+        fs::write(&file, "").and_then(|()| fs::create_dir(&directory)).unwrap();
+        assert!(can_link(&file).unwrap());
+        assert!(matches!(can_link(&directory), Err(StorageError::NoHardLinks { .. })));
+    }
+}
