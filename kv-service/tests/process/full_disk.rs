@@ -26,13 +26,13 @@ const RESERVE_BYTES: u64 = 64 << 20;
 const POLL: Duration = Duration::from_millis(100);
 
 /// Runs a test of this program again, with a small disk for each node.
-fn run_on_small_disks(test: &str) {
+fn run_on_small_disks(size_mb: u64, test: &str) {
     let directory = tempfile::TempDir::new().unwrap();
-    let script =
-        "for id in 1 2 3; do mkdir -p $0/$id && mount -t tmpfs -o size=256m tmpfs $0/$id || exit; done; exec \"$@\"";
+    let mount = format!("mkdir -p $0/$id && mount -t tmpfs -o size={size_mb}m tmpfs $0/$id");
+    let script = format!("for id in 1 2 3; do {mount} || exit; done; exec \"$@\"");
     let mut command = Command::new("unshare");
     command.args((!rustix::process::geteuid().is_root()).then_some("--map-root-user"));
-    command.args(["--mount", "sh", "-c", script]).arg(directory.path()).env(MOUNTS, directory.path());
+    command.args(["--mount", "sh", "-c", &script]).arg(directory.path()).env(MOUNTS, directory.path());
     let output = command.arg(std::env::current_exe().unwrap()).args(["--ignored", "--exact", test]).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && text.contains(" 1 passed"), "{text}{}", String::from_utf8_lossy(&output.stderr));
@@ -70,9 +70,10 @@ fn other_file(disk: &Path) -> File {
 
 async fn nodes_start_on_full_disks_and_deletes_free_space(engine: &'static str) {
     let Some(mounts) = std::env::var_os(MOUNTS).map(PathBuf::from) else {
-        return run_on_small_disks(&format!(
-            "full_disk::needs_mounts::{engine}::nodes_start_on_full_disks_and_deletes_free_space"
-        ));
+        return run_on_small_disks(
+            256,
+            &format!("full_disk::needs_mounts::{engine}::nodes_start_on_full_disks_and_deletes_free_space"),
+        );
     };
     let disk = |id: u64| mounts.join(id.to_string());
     let others = NODES.map(|id| other_file(&disk(id)));
@@ -125,4 +126,33 @@ async fn nodes_start_on_full_disks_and_deletes_free_space(engine: &'static str) 
     cluster.assert_same_tables().await;
 }
 
-with_prerequisites!(needs_mounts, except_quepaxa: [nodes_start_on_full_disks_and_deletes_free_space]);
+/// Values of 4 KiB need the most free space for their compaction.
+async fn the_advised_quota_is_reached_before_the_disk_is_full(engine: &'static str) {
+    const DISK_MB: u64 = 700;
+    let Some(mounts) = std::env::var_os(MOUNTS).map(PathBuf::from) else {
+        let test = format!("full_disk::needs_mounts::{engine}::the_advised_quota_is_reached_before_the_disk_is_full");
+        return run_on_small_disks(DISK_MB, &test);
+    };
+    let mut cluster = Cluster::new(engine, 1, &["--quota-mb", &(DISK_MB / 4).to_string()]);
+    cluster.node(1).data_dir = mounts.join("1/data");
+    cluster.start_all().await;
+    let client = &cluster.client(&[1]).await;
+    let value: &Bytes = &(0..4096).map(|_| rand::random::<u8>()).collect();
+    let fill = async |writer: u64| {
+        let mut number = 0;
+        loop {
+            match client.put(format!("{number}/{writer}"), value.clone()).await {
+                Ok(_) => number += 1,
+                Err(error) => return error.to_string(),
+            }
+        }
+    };
+    for error in futures_util::future::join_all((0..32).map(fill)).await {
+        assert!(error.contains("quota of"), "{error}");
+    }
+}
+
+with_prerequisites!(needs_mounts, except_quepaxa: [
+    nodes_start_on_full_disks_and_deletes_free_space,
+    the_advised_quota_is_reached_before_the_disk_is_full
+]);
