@@ -17,7 +17,7 @@ use crate::error::ServiceError;
 
 /// Loads the certificates in `--tls-dir`, or creates development certificates.
 pub(crate) fn load(config: &NodeConfig) -> Result<Certificates, ServiceError> {
-    Ok(Certificates::new(match &config.tls_dir {
+    let tls = match &config.tls_dir {
         Some(directory) => NodeTls::from_dir(directory)?,
         None if config.insecure && !config.listen.ip().is_loopback() => {
             tracing::warn!(
@@ -26,7 +26,9 @@ pub(crate) fn load(config: &NodeConfig) -> Result<Certificates, ServiceError> {
             dev_certs::insecure_node_tls(config.node)?
         }
         None => dev_certs::node_tls(config.node, None)?,
-    })?)
+    };
+    let address = config.advertise.clone().unwrap_or_else(|| config.listen.to_string());
+    Ok(Certificates::new(tls.advertising(&address)?)?)
 }
 
 /// Reloads the certificates in `tls_dir` at each of the `hang_ups`. Runs until the future is dropped.

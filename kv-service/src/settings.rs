@@ -105,7 +105,7 @@ pub(crate) struct Settings {
     #[arg(help_heading = ADDRESSES)]
     pub(crate) http_names: Option<Vec<String>>,
 
-    /// Directory with ca.pem, node.pem and node.key, reloaded when they change [default: development certificates, on loopback only]
+    /// Directory with ca.pem, node.pem and node.key (or ca.crt with tls.crt and tls.key, or peer.crt and peer.key), reloaded when they change [default: development certificates, on loopback only]
     #[arg(long, env = "QUORATE_TLS_DIR", value_name = "DIR", help_heading = SECURITY)]
     pub(crate) tls_dir: Option<PathBuf>,
     /// Serve plain HTTP to other machines; without --tls-dir, also trust every host as a peer

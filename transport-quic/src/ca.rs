@@ -24,6 +24,9 @@ use crate::tls::{CA_FILE, CLIENT_FILE, CLIENT_KEY_FILE, KEY_FILE, NODE_FILE, Nod
 pub(crate) const CA_KEY_FILE: &str = "ca.key";
 /// The default validity of a certificate authority: about ten years.
 pub const CA_VALID_DAYS: u32 = 3650;
+/// A node both dials and accepts.
+const NODE_USAGES: [ExtendedKeyUsagePurpose; 2] =
+    [ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
 
 /// A certificate authority with its private key, which signs the certificates of nodes and clients.
 #[derive(Debug)]
@@ -33,8 +36,8 @@ pub struct Authority {
 }
 
 pub(crate) struct SignedCertificate {
-    certificate_pem: String,
-    key_pem: String,
+    pub(crate) certificate_pem: String,
+    pub(crate) key_pem: String,
 }
 
 impl Authority {
@@ -135,7 +138,17 @@ impl Authority {
 
     /// Signs a new certificate for this name in memory. `dir` is only used in error messages.
     pub fn node_tls(&self, dir: &Path, name: &CertificateName, valid_days: u32) -> Result<NodeTls, TransportError> {
-        let SignedCertificate { certificate_pem, key_pem } = self.sign(name, &[], valid_days)?;
+        self.load_signed(dir, self.sign(name, &[], valid_days)?)
+    }
+
+    /// Signs a new host certificate for these hosts in memory. The first host is its common name.
+    pub(crate) fn host_tls(&self, hosts: &[&str], valid_days: u32) -> Result<NodeTls, TransportError> {
+        let names = hosts.iter().map(|host| (*host).to_owned()).collect();
+        self.load_signed(Path::new(""), self.sign_names(names, &NODE_USAGES, valid_days)?)
+    }
+
+    fn load_signed(&self, dir: &Path, signed: SignedCertificate) -> Result<NodeTls, TransportError> {
+        let SignedCertificate { certificate_pem, key_pem } = signed;
         let ca = self.certificate_pem.clone().into();
         NodeTls::from_pem(dir, NodePem { ca, certificate: certificate_pem.into(), key: key_pem.into() })
     }
@@ -156,16 +169,25 @@ impl Authority {
         valid_days: u32,
     ) -> Result<SignedCertificate, TransportError> {
         hosts.iter().try_for_each(|host| Authority::check_host(host))?;
-        let key = generate_key()?;
         let names = [name.to_string()].into_iter().chain(hosts.iter().cloned()).collect();
-        let mut params = parameters(&name.to_string(), names, valid_days)?;
+        match name.role() {
+            CertificateRole::Node(_) => self.sign_names(names, &NODE_USAGES, valid_days),
+            CertificateRole::Client(_) => self.sign_names(names, &[ExtendedKeyUsagePurpose::ClientAuth], valid_days),
+        }
+    }
+
+    /// Signs a certificate with these subject alternative names. The first name is also its common name.
+    pub(crate) fn sign_names(
+        &self,
+        names: Vec<String>,
+        usages: &[ExtendedKeyUsagePurpose],
+        valid_days: u32,
+    ) -> Result<SignedCertificate, TransportError> {
+        let key = generate_key()?;
+        let mut params = parameters(&names.first().cloned().unwrap_or_default(), names, valid_days)?;
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        // A node dials and accepts; a client only dials.
-        params.extended_key_usages = match name.role() {
-            CertificateRole::Node(_) => vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth],
-            CertificateRole::Client(_) => vec![ExtendedKeyUsagePurpose::ClientAuth],
-        };
+        params.extended_key_usages = usages.to_vec();
         params.use_authority_key_identifier_extension = true;
         let certificate_pem = params.signed_by(&key, &self.issuer)?.pem();
         Ok(SignedCertificate { certificate_pem, key_pem: key.serialize_pem() })

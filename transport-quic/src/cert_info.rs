@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::parse_x509_certificate;
 
@@ -20,11 +21,21 @@ impl CertificateInfo {
     pub(crate) fn of_certificate(der: &[u8]) -> Result<CertificateInfo, String> {
         let name = CertificateName::of_certificate(der).map_err(|error| error.to_string())?;
         let (_, certificate) = parse_x509_certificate(der).map_err(|error| error.to_string())?;
-        let names = certificate.subject_alternative_name().map_err(|error| error.to_string())?;
-        let hosts = names.iter().flat_map(|extension| &extension.value.general_names).filter_map(host);
+        let hosts = hosts_of(&certificate).into_iter();
         let holder = name.to_string();
         Ok(CertificateInfo { name, hosts: hosts.filter(|host| *host != holder).collect() })
     }
+}
+
+/// Returns the DNS names and IP addresses among a certificate's subject alternative names.
+pub(crate) fn hosts_of(certificate: &X509Certificate<'_>) -> Vec<String> {
+    let names = certificate.subject_alternative_name().unwrap_or_default();
+    names.iter().flat_map(|extension| &extension.value.general_names).filter_map(host).collect()
+}
+
+pub(crate) fn common_name_of(der: &[u8]) -> Option<String> {
+    let (_, certificate) = parse_x509_certificate(der).ok()?;
+    Some(certificate.subject().iter_common_name().next()?.as_str().ok()?.to_owned())
 }
 
 fn host(name: &GeneralName<'_>) -> Option<String> {

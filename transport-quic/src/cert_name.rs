@@ -5,7 +5,7 @@
 //!   client-ada.orders.quorate    the client "ada" of the same cluster
 //! ```
 //!
-//! A dialer requests this name, which TLS verifies; an acceptor reads it from the verified certificate.
+//! Both sides of a connection read this name from the other's verified certificate.
 
 use std::fmt;
 use std::str::FromStr;
@@ -102,14 +102,6 @@ impl CertificateName {
     pub fn cluster(&self) -> &str {
         &self.cluster
     }
-}
-
-/// Returns the common name of a DER certificate that has no [`CertificateName`], without verifying the certificate. A
-/// certificate of another cluster does not count, because one authority may sign for several clusters.
-pub fn common_name_of(der: &[u8]) -> Option<String> {
-    let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
-    let name = certificate.subject().iter_common_name().next()?.as_str().ok()?.to_owned();
-    (CertificateName::of_certificate(der) == Err(CertificateNameError::NoName)).then_some(name)
 }
 
 impl fmt::Display for CertificateName {

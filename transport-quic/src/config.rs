@@ -10,7 +10,7 @@ use crate::tls::NodeTls;
 /// The settings that [`QuicTransport::bind`](crate::QuicTransport::bind) takes.
 #[derive(Debug)]
 pub struct TransportConfig {
-    /// This node's id. It must match the id in the certificate.
+    /// This node's id. It must match the id in the certificate, unless that is a host certificate.
     pub node: NodeId,
     /// This node's store. The membership lists it with the node.
     pub store: StoreId,

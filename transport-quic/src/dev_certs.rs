@@ -55,7 +55,24 @@ pub fn insecure_authority() -> Result<Authority, TransportError> {
 
 /// Signs a node's certificate with the [`insecure_authority`].
 pub fn insecure_node_tls(node: NodeId) -> Result<NodeTls, TransportError> {
-    insecure_authority()?.node_tls(Path::new(""), &CertificateName::node(node, INSECURE_CLUSTER)?, CA_VALID_DAYS)
+    let name = CertificateName::node(node, INSECURE_CLUSTER)?;
+    insecure_authority()?.node_tls(Path::new(""), &name, CA_VALID_DAYS).map(trusting_every_host)
+}
+
+/// Signs a host certificate for `host` and loopback with the [`insecure_authority`], for a node that does not know its
+/// id yet. `host` is a DNS name or an IP address, without a port.
+///
+/// # Errors
+/// Fails if a certificate cannot name `host`.
+pub fn insecure_host_tls(host: &str) -> Result<NodeTls, TransportError> {
+    let hosts = [host.trim_matches(['[', ']']), "localhost", "127.0.0.1", "::1"];
+    insecure_authority()?.host_tls(&hosts, CA_VALID_DAYS).map(trusting_every_host)
+}
+
+/// Lets a new host join the cluster. Checking its name would protect nothing, because anyone can sign any name.
+fn trusting_every_host(mut tls: NodeTls) -> NodeTls {
+    tls.trusts_every_host = true;
+    tls
 }
 
 /// Returns `$XDG_STATE_HOME/quorate`, or else `~/.local/state/quorate`.

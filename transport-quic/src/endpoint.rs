@@ -5,7 +5,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::Lane;
+use consensus_api::{Lane, NodeId};
 use quinn::congestion::CubicConfig;
 use quinn::{
     AckFrequencyConfig, ClientConfig, Connection, Endpoint, EndpointConfig, IdleTimeout, ServerConfig, TransportConfig,
@@ -46,6 +46,7 @@ const STREAMS_MAX: u32 = (Lane::ALL.len() - 1 + REPLICATION_STREAMS_MAX) as u32;
 /// Opens the endpoint. Also returns the configuration for outgoing connections.
 pub(crate) async fn open(
     listen: &str,
+    node: NodeId,
     tls: &NodeTls,
     limits: &TransportLimits,
     timing: &LinkTiming,
@@ -55,7 +56,7 @@ pub(crate) async fn open(
         io::ErrorKind::AddrInUse => TransportError::AddressInUse { address: listen.to_owned() },
         _ => TransportError::Bind { address: listen.to_owned(), source },
     };
-    let (server, client) = configs(tls, limits, timing)?;
+    let (server, client) = configs(node, tls, limits, timing)?;
     let socket = open_socket(address, limits.socket_buffer_bytes).map_err(bind_error)?;
     let endpoint = Endpoint::new(endpoint_config(), Some(server), socket, Arc::new(QuicRuntime));
     let endpoint = endpoint.map_err(bind_error)?;
@@ -74,6 +75,7 @@ pub(crate) fn endpoint_config() -> EndpointConfig {
 
 /// Returns the configurations for incoming and for outgoing connections.
 pub(crate) fn configs(
+    node: NodeId,
     tls: &NodeTls,
     limits: &TransportLimits,
     timing: &LinkTiming,
@@ -82,7 +84,7 @@ pub(crate) fn configs(
     // The other side is known only after the handshake. So every connection starts with a small window, which
     // [`apply_peer_limits`] enlarges.
     accepting.receive_window(VarInt::from_u32(HELLO_WINDOW_BYTES));
-    let mut server = ServerConfig::with_crypto(Arc::new(tls.server_config()?));
+    let mut server = ServerConfig::with_crypto(Arc::new(tls.server_config(node)?));
     server.transport_config(Arc::new(accepting)).max_incoming(BACKLOG);
     let mut client = ClientConfig::new(Arc::new(tls.client_config()?));
     client.transport_config(Arc::new(transport_config(limits, timing)));

@@ -51,7 +51,7 @@ pub enum TransportError {
         source: io::Error,
     },
     /// A certificate or key file has invalid content.
-    #[error("{path} contains no valid {expected}: {reason}; create a new one with 'kv-service cert'")]
+    #[error("{path} contains no valid {expected}: {reason}; get a new one from your authority or 'kv-service cert'")]
     Content {
         /// The invalid file.
         path: PathBuf,
@@ -82,13 +82,25 @@ pub enum TransportError {
         /// This node's id.
         node: NodeId,
     },
-    /// The node's certificate is not valid now, or was not signed by an authority in `ca.pem`.
+    /// The node's host certificate is not valid for the host that the node advertises.
     #[error(
-        "node.pem cannot be verified with ca.pem: {0}; copy ca.pem, node.pem and node.key from the same run of 'kv-service cert'"
+        "the certificate is for {}, but this node advertises {host}; add that host to the certificate's subject \
+         alternative names, or advertise one of them",
+        .found.join(", ")
+    )]
+    OtherHost {
+        /// The host of the advertised address.
+        host: String,
+        /// The hosts in the certificate.
+        found: Vec<String>,
+    },
+    /// The node's certificate is not valid now, or was not signed by a trusted authority.
+    #[error(
+        "the node's certificate cannot be verified: {0}; copy it together with its key and its authority's certificate"
     )]
     Untrusted(rustls::Error),
     /// A replacement certificate has a different name than the certificate in use.
-    #[error("the new certificate is for {found}, but this node is {expected}; use a certificate with the same name")]
+    #[error("the new certificate is for {found}, but this node is {expected}; keep the name, or restart the node")]
     NameChanged {
         /// The name in the certificate in use.
         expected: String,

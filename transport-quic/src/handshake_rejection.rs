@@ -7,6 +7,7 @@ use consensus_api::{AgreedOptions, ClusterId, EngineName, NodeId, REPLACE_NODE, 
 use serde::{Deserialize, Serialize};
 
 use crate::cert_name::CertificateName;
+use crate::host_certificate::HostCertificateError;
 
 /// The reason why a node rejects another node. Both nodes report it, so the messages use the third person.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -138,6 +139,12 @@ pub enum HandshakeRejection {
         /// The highest version that both nodes support.
         supported: u8,
     },
+    /// The certificate has no node's name, and is not a host certificate for the node's address either.
+    #[error("the certificate is not a node's: {0}; issue a new certificate")]
+    NoHostCertificate(HostCertificateError),
+    /// The certificate is a host certificate for hosts that the rejecting node does not know.
+    #[error("the certificate is not valid for the host of any member; start a new node with --join")]
+    UnknownHost,
 }
 
 fn certified(certificate: &Option<CertificateName>) -> String {

@@ -18,6 +18,7 @@ use crate::handshake;
 use crate::handshake_rejection::HandshakeRejection;
 use crate::hello::Hello;
 use crate::link::{CLOSE_BAD_FRAME, CLOSE_DONE, Link, LinkError, close_rejected, rejection_of};
+use crate::peer_tls::certificate_of;
 use crate::peers::address_probe;
 use crate::peers::context::SharedContext;
 use crate::rejections::{Rejection, RejectionCause};
@@ -118,16 +119,17 @@ async fn handshake(
     connection: &Connection,
     certified: &mut Option<NodeId>,
 ) -> Result<Link, LinkError> {
-    let certificate = certificate_of(connection);
+    let certificate = certificate_of(connection).ok_or(HandshakeRejection::Malformed)?;
     // The authority may also sign for other clusters, whose nodes must not be taken for peers with the same id.
-    if let Ok(name) = &certificate
-        && name.cluster() == context.cluster_name
+    if let Ok(name) = CertificateName::of_certificate(&certificate)
+        && context.tls().is_own_cluster(&name)
         && let CertificateRole::Node(node) = name.role()
     {
         *certified = Some(*node);
     }
     let (hello, stream) = handshake::receive(connection).await?;
-    check_certificate(context, &certificate, &hello)?;
+    check_certificate(context, connection, &certificate, &hello).await?;
+    *certified = Some(hello.node);
     context.record_other_cluster(&hello);
     let link = Link { connection: connection.clone(), hello };
     context.peers.write().add_incoming(context, &link)?;
@@ -138,31 +140,18 @@ async fn handshake(
     Ok(link)
 }
 
-fn check_certificate(
+async fn check_certificate(
     context: &SharedContext,
-    certificate: &Result<CertificateName, String>,
+    connection: &Connection,
+    certificate: &CertificateDer<'_>,
     hello: &Hello,
 ) -> Result<(), HandshakeRejection> {
-    let found = match certificate {
-        Ok(name) if name.cluster() == context.cluster_name && *name.role() == CertificateRole::Node(hello.node) => {
-            return Ok(());
-        }
-        Ok(name) => Some(name.clone()),
-        Err(reason) => {
-            debug!(%reason, "invalid certificate");
-            None
-        }
+    let tls = context.tls();
+    let Some(host) = tls.check_peer(certificate, hello.node, std::slice::from_ref(&hello.address))? else {
+        return Ok(());
     };
-    Err(HandshakeRejection::WrongCertificate { claimed: hello.node, certificate: found })
-}
-
-/// Returns the name in the certificate that TLS has verified.
-fn certificate_of(connection: &Connection) -> Result<CertificateName, String> {
-    let chain = connection
-        .peer_identity()
-        .and_then(|identity| identity.downcast::<Vec<CertificateDer<'static>>>().ok())
-        .ok_or("there is none")?;
-    CertificateName::of_certificate(chain.first().ok_or("it is empty")?).map_err(|error| error.to_string())
+    let members = context.peers.read().policy.member_addresses();
+    tls.check_peer_host(&host, &hello.address, connection.remote_address().ip(), &members).await
 }
 
 /// Reads all streams of the peer until the connection ends.

@@ -38,10 +38,10 @@
 //! ```
 //!
 //! Each node dials every other node. It sends on the connections that it dialed and receives on the connections that it
-//! accepted. A certificate proves the node id and the cluster's name ([`CertificateName`]). A hello contains the node's
-//! engine, cluster, store and boot count; if a node rejects the hello, both nodes report the reason
-//! ([`HandshakeRejection`]). Until a node belongs to a cluster it exchanges no messages. The founders learn each
-//! other's stores from the hellos ([`QuicTransport::founders`]).
+//! accepted. A certificate proves the node id and the cluster's name ([`CertificateName`]), or else the node's host
+//! ([`CertificateHolder`]). A hello contains the node's engine, cluster, store and boot count; if a node rejects the
+//! hello, both nodes report the reason ([`HandshakeRejection`]). Until a node belongs to a cluster it exchanges no
+//! messages. The founders learn each other's stores from the hellos ([`QuicTransport::founders`]).
 //!
 //! A failure of a peer is never an error of the transport: messages are lost, and [`QuicTransport::rejections`] reports
 //! known reasons.
@@ -66,9 +66,14 @@ mod frame;
 mod handshake;
 mod handshake_rejection;
 mod hello;
+mod holder;
+mod host_certificate;
 mod inbox;
 mod incoming;
 mod link;
+#[allow(clippy::disallowed_methods)] // Files are read before the start, or on a thread that may wait.
+mod node_files;
+mod peer_tls;
 mod peers;
 mod rejections;
 mod runtime;
@@ -85,7 +90,7 @@ mod tests;
 
 pub use ca::{Authority, CA_VALID_DAYS};
 pub use cert_info::CertificateInfo;
-pub use cert_name::{CertificateName, CertificateNameError, CertificateRole, common_name_of};
+pub use cert_name::{CertificateName, CertificateNameError, CertificateRole};
 pub use cluster_version::CLUSTER_VERSION;
 pub use config::{LinkTiming, REPLICATION_STREAMS_MAX, TransportConfig, TransportLimits};
 pub use counters::{LaneCounts, TransportCounts, WireCounts};
@@ -93,6 +98,9 @@ pub use error::TransportError;
 pub use frame::PROTOCOL_VERSION;
 pub use handshake_rejection::HandshakeRejection;
 pub use hello::SERVICE_ADDRESS_BYTES_MAX;
+pub use holder::CertificateHolder;
+pub use host_certificate::HostCertificateError;
+pub use node_files::NodeFiles;
 pub use peers::context::Founder;
 pub use rejections::{Rejection, RejectionCause};
 pub use signature::NodeSignature;

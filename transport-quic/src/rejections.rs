@@ -18,6 +18,8 @@ use crate::handshake_rejection::HandshakeRejection;
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// The maximum number of recorded rejections. The log's record is cleared when it is full.
 const ENTRIES_MAX: usize = 256;
+/// The alert `access_denied`, with which a node refuses a dialer that asks for another node.
+const ALERT_OTHER_NODE: u8 = 49;
 
 /// A rejection between this node and a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,10 +37,7 @@ pub enum RejectionCause {
     #[error(transparent)]
     Hello(HandshakeRejection),
     /// The TLS handshake has failed with this alert (RFC 8446 §6.2).
-    #[error(
-        "TLS alert {0}: {problem}; give both nodes certificates of the same authority and cluster, for their own ids",
-        problem = tls_problem(*.0)
-    )]
+    #[error("TLS alert {0}: {problem}; {remedy}", problem = tls_problem(*.0), remedy = tls_remedy(*.0))]
     Tls(u8),
     /// A frame was invalid. The text describes the error, and is never supplied by the peer.
     #[error("{0}")]
@@ -47,12 +46,20 @@ pub enum RejectionCause {
 
 fn tls_problem(alert: u8) -> &'static str {
     match alert {
-        42 | 46 | 48 | 51 => "a certificate was not issued by the expected authority, or is for another name",
-        43 => "a certificate is not for this purpose",
+        42 | 46 | 48 | 51 => "a certificate was not issued by the expected authority",
+        43 => "a certificate is not for both serverAuth and clientAuth",
         45 => "a certificate has expired or is not valid yet",
+        ALERT_OTHER_NODE => "another node listens at the dialed address",
         116 => "a certificate is missing",
         120 => "the other side speaks another protocol",
         _ => "the handshake has failed",
+    }
+}
+
+fn tls_remedy(alert: u8) -> &'static str {
+    match alert {
+        ALERT_OTHER_NODE => "check the peers' ids and addresses",
+        _ => "give both nodes valid certificates of the same authority",
     }
 }
 

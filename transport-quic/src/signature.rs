@@ -2,7 +2,6 @@
 
 use rustls_pki_types::{CertificateDer, UnixTime};
 
-use crate::cert_name::{CertificateName, CertificateRole};
 use crate::error::TransportError;
 use crate::tls::{NodeTls, provider};
 
@@ -34,14 +33,12 @@ impl NodeTls {
     }
 
     /// Returns whether a node of this cluster has signed the message, and its certificate is currently trusted.
-    pub fn is_signed_by_a_node(&self, message: &[u8], signature: &NodeSignature) -> bool {
+    /// `members` are the addresses that [`NodeTls::holder_of`] needs.
+    pub fn is_signed_by_a_node(&self, message: &[u8], signature: &NodeSignature, members: &[String]) -> bool {
         let chain: Vec<_> = signature.chain.iter().map(|der| CertificateDer::from_slice(der)).collect();
         let (Some((first, rest)), Ok(verifier)) = (chain.split_first(), self.verifier()) else { return false };
-        let is_node = |name: CertificateName| {
-            name.cluster() == self.name().cluster() && matches!(name.role(), CertificateRole::Node(_))
-        };
         verifier.verify_client_cert(first, rest, UnixTime::now()).is_ok()
-            && CertificateName::of_certificate(first).is_ok_and(is_node)
+            && self.holder_of(first, members).is_some_and(|holder| holder.is_node())
             && has_signed(first, &[CONTEXT, message].concat(), &signature.bytes)
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   ca.pem     trusted CA ────┐
-//!   node.pem   certificate ───┼──▶ NodeTls ──▶ dialer: TLS 1.3, expects node-<id>.<cluster>.quorate
+//!   node.pem   certificate ───┼──▶ NodeTls ──▶ dialer: TLS 1.3, verifies the peer's certificate with the CA
 //!   node.key   private key ───┘           └──▶ acceptor: TLS 1.3, verifies a certificate with the same CA
 //! ```
 //!
@@ -12,11 +12,12 @@
 //! Session resumption and early data are disabled: a resumed session could outlive a change of certificates, and early
 //! data can be replayed.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, fs, io};
 
+use consensus_api::NodeId;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
@@ -27,8 +28,11 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 
 use crate::cert_info::{CertificateInfo, expires_unix_s};
-use crate::cert_name::CertificateName;
+use crate::cert_name::{CertificateName, CertificateNameError};
 use crate::error::TransportError;
+use crate::host_certificate::{HostCertificate, host_of};
+use crate::node_files::NodeFiles;
+use crate::peer_tls::{ChainVerifier, OnlyAsNode};
 
 /// The ALPN protocol of peers.
 pub(crate) const PEER_ALPN: &[u8] = b"quorate-peer/1";
@@ -38,7 +42,7 @@ pub(crate) const KEY_FILE: &str = "node.key";
 pub(crate) const CLIENT_FILE: &str = "client.pem";
 pub(crate) const CLIENT_KEY_FILE: &str = "client.key";
 
-/// The contents of `ca.pem`, `node.pem` and `node.key`.
+/// The contents of a node's [files](NodeFiles).
 #[derive(Clone, PartialEq, Eq)]
 pub struct NodePem {
     /// The contents of `ca.pem`: one or more trusted authorities.
@@ -55,11 +59,8 @@ impl NodePem {
     /// # Errors
     /// Fails if a file cannot be read.
     pub fn read(dir: &Path) -> Result<NodePem, TransportError> {
-        Ok(NodePem {
-            ca: read(&dir.join(CA_FILE))?,
-            certificate: read(&dir.join(NODE_FILE))?,
-            key: read(&dir.join(KEY_FILE))?,
-        })
+        let NodeFiles { ca, certificate, key } = NodeFiles::in_dir(dir);
+        Ok(NodePem { ca: read(&ca)?, certificate: read(&certificate)?, key: read(&key)? })
     }
 }
 
@@ -70,13 +71,19 @@ pub struct NodeTls {
     /// Never empty.
     pub(crate) chain: Vec<CertificateDer<'static>>,
     pub(crate) key: Arc<PrivateKeyDer<'static>>,
-    info: CertificateInfo,
+    /// `None` in a host certificate.
+    name: Option<CertificateName>,
+    hosts: Vec<String>,
+    /// The node's advertised address, once it is known.
+    pub(crate) address: Option<String>,
+    /// Whether every host certificate counts as a node's, because anyone can use the authority.
+    pub(crate) trusts_every_host: bool,
     expires_unix_s: u64,
     pem: NodePem,
 }
 
 impl NodeTls {
-    /// Reads `ca.pem`, `node.pem` and `node.key` from `dir`. The error names the file that is missing or unusable.
+    /// Reads the node's [files](NodeFiles) from `dir`. The error names the file that is missing or unusable.
     pub fn from_dir(dir: &Path) -> Result<NodeTls, TransportError> {
         NodeTls::from_pem(dir, NodePem::read(dir)?)
     }
@@ -85,30 +92,45 @@ impl NodeTls {
     pub fn from_pem(dir: &Path, pem: NodePem) -> Result<NodeTls, TransportError> {
         let NodePem { ca, certificate: node, key } = &pem;
         let mut roots = RootCertStore::empty();
-        let unusable =
-            |file: &str, expected, reason: String| TransportError::Content { path: dir.join(file), expected, reason };
-        let authorities = certificates(ca).map_err(|reason| unusable(CA_FILE, "certificate", reason))?;
+        let unusable = |file: fn(NodeFiles) -> PathBuf, expected, reason: String| TransportError::Content {
+            path: file(NodeFiles::in_dir(dir)),
+            expected,
+            reason,
+        };
+        let authorities = certificates(ca).map_err(|reason| unusable(|files| files.ca, "certificate", reason))?;
         for certificate in &authorities {
-            let added = roots.add(certificate.clone());
-            added.map_err(|_| unusable(CA_FILE, "CA certificate", "it is not an X.509 certificate".to_owned()))?;
+            let reason = "it is not an X.509 certificate";
+            roots.add(certificate.clone()).map_err(|_| unusable(|files| files.ca, "CA certificate", reason.into()))?;
         }
-        let chain = certificates(node).map_err(|reason| unusable(NODE_FILE, "certificate", reason))?;
-        let info = CertificateInfo::of_certificate(&chain[0])
-            .map_err(|reason| unusable(NODE_FILE, "node certificate", reason))?;
-        let key =
-            PrivateKeyDer::from_pem_slice(key).map_err(|error| unusable(KEY_FILE, "private key", error.to_string()))?;
-        let expires_unix_s = verified_until_unix_s(&chain, &authorities);
-        Ok(NodeTls { roots: Arc::new(roots), chain, key: Arc::new(key), info, expires_unix_s, pem })
+        let chain = certificates(node).map_err(|reason| unusable(|files| files.certificate, "certificate", reason))?;
+        let (name, hosts) =
+            names_of(&chain[0]).map_err(|reason| unusable(|files| files.certificate, "node certificate", reason))?;
+        let key = PrivateKeyDer::from_pem_slice(key)
+            .map_err(|error| unusable(|files| files.key, "private key", error.to_string()))?;
+        let (roots, key, expires_unix_s) =
+            (Arc::new(roots), Arc::new(key), verified_until_unix_s(&chain, &authorities));
+        Ok(NodeTls { roots, chain, key, name, hosts, address: None, trusts_every_host: false, expires_unix_s, pem })
     }
 
-    /// Returns the identity in the node's certificate.
-    pub fn name(&self) -> &CertificateName {
-        &self.info.name
+    /// Returns these certificates for a node that advertises `address`, which is `host:port`.
+    ///
+    /// # Errors
+    /// Fails if the certificate is a host certificate that is not valid for the host of `address`.
+    pub fn advertising(self, address: &str) -> Result<NodeTls, TransportError> {
+        if self.name.is_none() && !HostCertificate::parse(&self.chain[0]).is_ok_and(|host| host.covers(address)) {
+            return Err(TransportError::OtherHost { host: host_of(address).to_owned(), found: self.hosts });
+        }
+        Ok(NodeTls { address: Some(address.to_owned()), ..self })
+    }
+
+    /// Returns the name in the node's certificate, or `None` if the certificate is a host certificate.
+    pub fn name(&self) -> Option<&CertificateName> {
+        self.name.as_ref()
     }
 
     /// Returns the certificate's other DNS names and IP addresses; see [`CertificateInfo::hosts`].
     pub fn hosts(&self) -> &[String] {
-        &self.info.hosts
+        &self.hosts
     }
 
     /// Returns when the certificate chain expires, or when the CA that signed it expires if that is earlier.
@@ -121,19 +143,22 @@ impl NodeTls {
         &self.pem
     }
 
-    /// Checks that a running node can change from `current` to this certificate.
+    /// Returns these certificates as the successor of `current` in a running node.
     ///
     /// # Errors
-    /// Fails if this certificate has another name, is not valid now, or was not signed by a CA in its `ca.pem`.
-    pub fn check_replaces(&self, current: &NodeTls) -> Result<(), TransportError> {
-        if self.name() != current.name() {
-            return Err(TransportError::NameChanged {
-                expected: current.name().to_string(),
-                found: self.name().to_string(),
-            });
+    /// Fails if this certificate has another name, is not valid now or for the node's address, or was not signed by one
+    /// of its trusted authorities.
+    pub fn replacing(self, current: &NodeTls) -> Result<NodeTls, TransportError> {
+        if self.name != current.name {
+            let holder = |tls: &NodeTls| tls.name().map_or_else(|| tls.hosts.join(", "), CertificateName::to_string);
+            return Err(TransportError::NameChanged { expected: holder(current), found: holder(&self) });
         }
         let verified = self.verifier()?.verify_client_cert(&self.chain[0], &self.chain[1..], UnixTime::now());
-        verified.map(drop).map_err(TransportError::Untrusted)
+        verified.map_err(TransportError::Untrusted)?;
+        match &current.address {
+            Some(address) => self.advertising(address),
+            None => Ok(self),
+        }
     }
 
     pub(crate) fn client_config(&self) -> Result<QuicClientConfig, TransportError> {
@@ -142,18 +167,22 @@ impl NodeTls {
 
     /// Like [`NodeTls::client_config`] with another ALPN protocol.
     pub(crate) fn client_config_for(&self, alpn: &[u8]) -> Result<QuicClientConfig, TransportError> {
+        let algorithms = provider().signature_verification_algorithms;
+        let verifier = ChainVerifier { roots: Arc::clone(&self.roots), algorithms };
         let mut config = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])?
-            .with_root_certificates(Arc::clone(&self.roots))
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier))
             .with_client_auth_cert(self.chain.clone(), self.key.clone_key())?;
         config.alpn_protocols = vec![alpn.to_vec()];
         config.resumption = Resumption::disabled();
         QuicClientConfig::try_from(config).map_err(|error| rustls::Error::General(error.to_string()).into())
     }
 
-    /// Returns the configuration for incoming connections from peers.
-    pub(crate) fn server_config(&self) -> Result<QuicServerConfig, TransportError> {
-        let config = self.acceptor_config(&[PEER_ALPN])?;
+    /// Returns the configuration for incoming connections from the peers of `node`.
+    pub(crate) fn server_config(&self, node: NodeId) -> Result<QuicServerConfig, TransportError> {
+        let mut config = self.acceptor_config(&[PEER_ALPN])?;
+        config.cert_resolver = Arc::new(OnlyAsNode { node, certificate: config.cert_resolver });
         QuicServerConfig::try_from(config).map_err(|error| rustls::Error::General(error.to_string()).into())
     }
 
@@ -192,8 +221,16 @@ impl CertificateInfo {
 impl fmt::Debug for NodeTls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Omits the key.
-        f.debug_struct("NodeTls").field("name", self.name()).finish_non_exhaustive()
+        f.debug_struct("NodeTls").field("name", &self.name).field("hosts", &self.hosts).finish_non_exhaustive()
     }
+}
+
+/// Returns the name and the hosts in a node's certificate, or the reason why no node can use the certificate.
+fn names_of(der: &CertificateDer<'_>) -> Result<(Option<CertificateName>, Vec<String>), String> {
+    if CertificateName::of_certificate(der) == Err(CertificateNameError::NoName) {
+        return HostCertificate::parse(der).map(|host| (None, host.hosts)).map_err(|error| error.to_string());
+    }
+    CertificateInfo::of_certificate(der).map(|info| (Some(info.name), info.hosts))
 }
 
 /// Returns the last second at which `chain` and an authority that verifies it are both valid. While an authority is

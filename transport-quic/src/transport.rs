@@ -70,7 +70,7 @@ impl QuicTransport {
     ///
     /// # Errors
     /// Fails if the address is not available, the service address is too long, or the certificate is unusable or
-    /// belongs to another node.
+    /// belongs to another node or host.
     pub fn bind(config: TransportConfig) -> BoxFuture<'static, Result<QuicTransport, TransportError>> {
         // An unboxed future, and every task that it spawns, would be compiled again in each caller's crate.
         Box::pin(QuicTransport::listen(config))
@@ -91,18 +91,19 @@ impl QuicTransport {
             timing,
             ..
         } = config;
-        if *tls.name().role() != CertificateRole::Node(node) {
-            return Err(TransportError::WrongCertificate { found: tls.name().to_string(), node });
+        if let Some(name) = tls.name().filter(|name| *name.role() != CertificateRole::Node(node)) {
+            return Err(TransportError::WrongCertificate { found: name.to_string(), node });
         }
         let service_address = config.service_address;
         if let Some(found) = service_address.as_ref().map(String::len).filter(|len| *len > SERVICE_ADDRESS_BYTES_MAX) {
             return Err(TransportError::ServiceAddressTooLong { found, limit: SERVICE_ADDRESS_BYTES_MAX });
         }
-        let (endpoint, client) = endpoint::open(&config.listen, &tls, &limits, &timing).await?;
+        let (endpoint, client) = endpoint::open(&config.listen, node, &tls, &limits, &timing).await?;
         let bind_error = |source| TransportError::Bind { address: config.listen.clone(), source };
         let local = endpoint.local_addr().map_err(bind_error)?;
         let listen = if config.listen.ends_with(":0") { local.to_string() } else { config.listen };
         let address = config.advertise.unwrap_or(listen);
+        let tls = RwLock::new(Arc::new(tls.advertising(&address)?));
         let (incarnation, members_version) = (random_incarnation()?, 0);
         #[rustfmt::skip]
         let hello = Hello {
@@ -112,7 +113,7 @@ impl QuicTransport {
         let context = Arc::new(Context {
             endpoint,
             client: RwLock::new(client),
-            cluster_name: tls.name().cluster().to_owned(),
+            tls,
             inbox: Inbox::new(limits.inbox_bytes_max),
             limits,
             timing,
@@ -130,13 +131,17 @@ impl QuicTransport {
     }
 
     /// Uses these certificates for new connections in both directions. Existing connections continue. Call
-    /// [`NodeTls::check_replaces`] first.
+    /// [`NodeTls::replacing`] first.
     ///
     /// # Errors
-    /// Fails if the key does not belong to the certificate. The earlier certificates then stay in use.
+    /// Fails if the key does not belong to the certificate, or the certificate is for another host. The earlier
+    /// certificates then stay in use.
     pub fn set_tls(&self, tls: &NodeTls) -> Result<(), TransportError> {
         let context = &self.context;
-        let (server, client) = endpoint::configs(tls, &context.limits, &context.timing)?;
+        let Hello { node, address, .. } = context.hello();
+        let tls = tls.clone().advertising(&address)?;
+        let (server, client) = endpoint::configs(node, &tls, &context.limits, &context.timing)?;
+        *context.tls.write() = Arc::new(tls);
         context.endpoint.set_server_config(Some(server));
         *context.client.write() = client;
         Ok(())
@@ -145,6 +150,12 @@ impl QuicTransport {
     /// Returns the address that this node advertises to its peers.
     pub fn address(&self) -> String {
         self.context.hello().address
+    }
+
+    /// Returns all addresses that this node knows for the other members, each `host:port`. Before there is a membership,
+    /// these are the bootstrap addresses.
+    pub fn member_addresses(&self) -> Vec<String> {
+        self.context.peers.read().policy.member_addresses()
     }
 
     /// Asks a peer to dial this node at its advertised [address](QuicTransport::address), and returns whether the peer

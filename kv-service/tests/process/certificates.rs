@@ -162,7 +162,7 @@ fn a_certificate_lasts_for_825_days_and_an_authority_for_ten_years() {
     let node = NodeTls::from_dir(&path(&cluster, "certs/node-1")).unwrap();
     let authority = Authority::load(&path(&cluster, "certs/ca")).unwrap();
     // The authority expires before this certificate, and so decides the expiry.
-    let longest = authority.node_tls(cluster.directory.path(), node.name(), 5000).unwrap();
+    let longest = authority.node_tls(cluster.directory.path(), node.name().unwrap(), 5000).unwrap();
     let now_s = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
     assert_eq!([node, longest].map(|tls| (tls.expires_unix_s() - now_s).div_ceil(86_400)), [825, 3650]);
 }

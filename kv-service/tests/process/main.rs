@@ -94,6 +94,7 @@ mod members;
 mod metrics;
 mod old_cluster;
 mod old_copies;
+mod other_authority;
 mod other_format;
 mod priority;
 mod quota;

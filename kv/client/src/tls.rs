@@ -8,8 +8,11 @@
 //!
 //! A certificate names its holder in one DNS name, such as `node-3.orders.quorate` or `client-ada.orders.quorate`. The
 //! client does not know which node it will reach at an address, so it accepts any node of the cluster that its own
-//! certificate names. A client without a certificate accepts any node that the CA has signed. rustls does all other
-//! checks. Session resumption and early data are disabled, because early data can be replayed.
+//! certificate names. A client without a certificate accepts any node that the CA has signed, and so does a client
+//! whose certificate has no such name. A node's certificate without such a name must be valid for the host that the
+//! client has dialed. rustls does all other checks.
+//!
+//! Session resumption and early data are disabled, because early data can be replayed.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -26,6 +29,9 @@ use x509_parser::extensions::GeneralName;
 
 /// The suffix after the cluster's name.
 const SUFFIX: &str = ".quorate";
+/// The reason for rejecting a node whose certificate is for other hosts.
+pub(crate) const OTHER_HOST: &str =
+    "the node's certificate is not valid for this host; use a host that is among its subject alternative names";
 
 /// Paths of the certificate files. `kv-service cert client` creates all three. If neither `cert` nor `key` exists, the
 /// client has no certificate, and needs a password or a token.
@@ -155,15 +161,16 @@ impl ClientTls {
 struct Identity {
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
-    cluster: String,
+    /// The cluster that the certificate names, if any.
+    cluster: Option<String>,
 }
 
 impl Identity {
     fn parse(files: &TlsFiles, cert: &[u8], key: &[u8]) -> Result<Identity, TlsError> {
         let chain = certificates(&files.cert, cert)?;
-        let (_, cluster) = name_of(&chain[0]).map_err(|reason| invalid(&files.cert, "client certificate", &reason))?;
+        let name = name_of(&chain[0]).map_err(|reason| invalid(&files.cert, "client certificate", &reason))?;
         let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| invalid(&files.key, "private key", &error))?;
-        Ok(Identity { chain, key, cluster })
+        Ok(Identity { chain, key, cluster: name.map(|(_, cluster)| cluster) })
     }
 }
 
@@ -189,7 +196,7 @@ fn config(ca_path: &Path, ca: &[u8], identity: Option<Identity>) -> Result<Clien
     let inner = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone())
         .build()
         .map_err(|error| unusable(&error))?;
-    let cluster = identity.as_ref().map(|identity| identity.cluster.clone());
+    let cluster = identity.as_ref().and_then(|identity| identity.cluster.clone());
     let builder = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(|error| unusable(&error))?
@@ -205,7 +212,7 @@ fn config(ca_path: &Path, ca: &[u8], identity: Option<Identity>) -> Result<Clien
     Ok(config)
 }
 
-/// Accepts the certificate of any node of one cluster.
+/// Accepts the certificate of any node of one cluster, and a certificate for the dialed host that names no node or client.
 #[derive(Debug)]
 struct ClusterVerifier {
     inner: Arc<WebPkiServerVerifier>,
@@ -218,7 +225,7 @@ impl ServerCertVerifier for ClusterVerifier {
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
+        host: &ServerName<'_>,
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
@@ -227,7 +234,9 @@ impl ServerCertVerifier for ClusterVerifier {
                 reason,
             )))))
         };
-        let (holder, cluster) = name_of(end_entity).map_err(other)?;
+        let Some((holder, cluster)) = name_of(end_entity).map_err(other)? else {
+            return self.inner.verify_server_cert(end_entity, intermediates, host, ocsp_response, now);
+        };
         if !holder.starts_with("node-") || self.cluster.as_ref().is_some_and(|ours| *ours != cluster) {
             return Err(other(format!("{holder}.{cluster}{SUFFIX} is not a node of this client's cluster")));
         }
@@ -259,19 +268,24 @@ impl ServerCertVerifier for ClusterVerifier {
     }
 }
 
-/// Returns the holder and the cluster from a certificate, which must have exactly one name of the form
-/// `<holder>.<cluster>.quorate`.
-fn name_of(certificate: &CertificateDer<'_>) -> Result<(String, String), String> {
+/// Returns the holder and the cluster from a certificate's name of the form `<holder>.<cluster>.quorate`, if it has such
+/// a name. Fails if it has several.
+fn name_of(certificate: &CertificateDer<'_>) -> Result<Option<(String, String)>, String> {
     let (_, certificate) = x509_parser::parse_x509_certificate(certificate).map_err(|error| error.to_string())?;
     let names = certificate.subject_alternative_name().map_err(|error| error.to_string())?;
+    // The short name of a pod can end in the suffix too, if its service or its namespace is called `quorate`.
+    let is_holder = |(holder, cluster): &(&str, &str)| {
+        let is_node = holder.strip_prefix("node-").is_some_and(|id| id.parse::<u64>().is_ok());
+        (is_node || holder.starts_with("client-")) && !cluster.contains('.')
+    };
     let mut ours = names.iter().flat_map(|extension| &extension.value.general_names).filter_map(|name| match name {
-        GeneralName::DNSName(name) => name.strip_suffix(SUFFIX)?.split_once('.'),
+        GeneralName::DNSName(name) => name.strip_suffix(SUFFIX)?.split_once('.').filter(is_holder),
         _ => None,
     });
     match (ours.next(), ours.next()) {
-        (Some((holder, cluster)), None) => Ok((holder.to_owned(), cluster.to_owned())),
-        (None, _) => Err(format!("it has no name of the form node-<id>.<cluster>{SUFFIX}")),
-        (Some(_), Some(_)) => Err("it has several such names".to_owned()),
+        (Some((holder, cluster)), None) => Ok(Some((holder.to_owned(), cluster.to_owned()))),
+        (None, _) => Ok(None),
+        (Some(_), Some(_)) => Err(format!("it has several names of the form <holder>.<cluster>{SUFFIX}")),
     }
 }
 

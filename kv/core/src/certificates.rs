@@ -11,7 +11,7 @@ mod expiry;
 mod reload;
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 
 use kv_api::wire;
 use tokio::sync::watch;
@@ -20,7 +20,11 @@ use transport_quic::{NodeTls, QuicTransport, TransportError};
 
 /// A handle to the node's certificates. Clones share the certificates, and see each reload.
 #[derive(Clone)]
-pub struct Certificates(watch::Sender<Arc<Loaded>>);
+pub struct Certificates {
+    versions: watch::Sender<Arc<Loaded>>,
+    /// The transport knows the members' hosts, by which a node's host certificate is recognized.
+    transport: Arc<OnceLock<Weak<QuicTransport>>>,
+}
 
 /// One version of the certificates.
 pub(crate) struct Loaded {
@@ -48,7 +52,7 @@ impl Certificates {
     /// # Errors
     /// A [`TransportError`] if the key does not belong to the certificate.
     pub fn new(node: NodeTls) -> Result<Certificates, TransportError> {
-        Ok(Certificates(watch::Sender::new(Loaded::new(node)?)))
+        Ok(Certificates { versions: watch::Sender::new(Loaded::new(node)?), transport: Arc::default() })
     }
 
     /// Returns the current certificates.
@@ -57,7 +61,12 @@ impl Certificates {
     }
 
     pub(crate) fn current(&self) -> Arc<Loaded> {
-        self.0.borrow().clone()
+        self.versions.borrow().clone()
+    }
+
+    /// Returns the addresses of the other members, or nothing while the node has no transport.
+    pub(crate) fn member_addresses(&self) -> Vec<String> {
+        self.transport.get().and_then(Weak::upgrade).map(|transport| transport.member_addresses()).unwrap_or_default()
     }
 
     /// Returns when the node's certificate or its CA expires, whichever is earlier, in seconds since the Unix epoch.
@@ -77,14 +86,18 @@ impl Certificates {
         reload::at_once(self, directory).await;
     }
 
-    /// Passes the current certificates and every reloaded version to the transport. Runs until the future is dropped.
-    pub async fn update_transport(self, transport: Arc<QuicTransport>) {
-        let mut versions = self.0.subscribe();
+    /// Connects the certificates with the node's transport. The returned future passes the current certificates and every
+    /// reloaded version to the transport, and runs until it is dropped.
+    pub fn update_transport(self, transport: Arc<QuicTransport>) -> impl Future<Output = ()> {
+        self.transport.get_or_init(|| Arc::downgrade(&transport));
+        let mut versions = self.versions.subscribe();
         // The certificates may have changed since the transport was bound.
         versions.mark_changed();
-        while versions.changed().await.is_ok() {
-            if let Err(error) = transport.set_tls(&self.current().node) {
-                tracing::error!(%error, "QUIC keeps the earlier certificates");
+        async move {
+            while versions.changed().await.is_ok() {
+                if let Err(error) = transport.set_tls(&self.current().node) {
+                    tracing::error!(%error, "QUIC keeps the earlier certificates");
+                }
             }
         }
     }

@@ -277,10 +277,7 @@ impl Peers for FakeLog {
 
 /// Returns a local client that uses plain HTTP and has no credentials.
 pub fn anonymous() -> Arc<Principal> {
-    Arc::new(Principal::new(
-        Caller { address: [127, 0, 0, 1].into(), certificate: None, common_name: None, is_encrypted: false },
-        None,
-    ))
+    Arc::new(Principal::new(Caller { address: [127, 0, 0, 1].into(), certificate: None, is_encrypted: false }, None))
 }
 
 #[async_trait]

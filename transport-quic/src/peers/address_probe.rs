@@ -14,8 +14,7 @@ use quinn::{Connection, RecvStream, SendStream};
 use tokio::time::timeout;
 
 use super::context::Context;
-use super::dial;
-use crate::cert_name::CertificateName;
+use super::dial::{self, Callee};
 use crate::hello::Hello;
 use crate::link::CLOSE_DONE;
 
@@ -40,8 +39,8 @@ pub(crate) async fn request(context: &Context, connection: &Connection) -> bool 
 pub(crate) async fn respond(context: &Context, peer: &Hello, mut send: SendStream, mut receive: RecvStream) {
     let probe = async {
         receive.read_to_end(1).await.ok()?;
-        let name = CertificateName::node(peer.node, &context.cluster_name).ok()?.to_string();
-        let connection = dial::connect(context, &name, std::slice::from_ref(&peer.address)).await.ok()?;
+        let callee = Callee { node: peer.node, addresses: vec![peer.address.clone()] };
+        let connection = dial::connect(context, &callee, &callee.addresses).await.ok()?;
         connection.close(CLOSE_DONE, b"the address works");
         Some(REACHED)
     };

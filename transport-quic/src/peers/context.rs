@@ -18,6 +18,7 @@ use crate::hello::Hello;
 use crate::inbox::Inbox;
 use crate::link::Link;
 use crate::rejections::Rejections;
+use crate::tls::NodeTls;
 
 /// The maximum number of nodes of other clusters that are remembered.
 const OTHER_CLUSTERS_MAX: usize = 256;
@@ -39,8 +40,8 @@ pub(crate) struct Context {
     pub(crate) endpoint: Endpoint,
     /// The TLS configuration for outgoing connections.
     pub(crate) client: RwLock<ClientConfig>,
-    /// The cluster's name in the certificates.
-    pub(crate) cluster_name: String,
+    /// The current certificates, which decide who is a peer.
+    pub(crate) tls: RwLock<Arc<NodeTls>>,
     pub(crate) limits: TransportLimits,
     pub(crate) timing: LinkTiming,
     pub(crate) peers: RwLock<PeerTable>,
@@ -55,6 +56,10 @@ pub(crate) struct Context {
 pub(crate) type SharedContext = Arc<Context>;
 
 impl Context {
+    pub(crate) fn tls(&self) -> Arc<NodeTls> {
+        self.tls.read().clone()
+    }
+
     pub(crate) fn hello(&self) -> Hello {
         self.peers.read().policy.hello().clone()
     }

@@ -29,6 +29,7 @@ use crate::cert_name::CertificateName;
 use crate::handshake;
 use crate::handshake_rejection::HandshakeRejection;
 use crate::link::{CLOSE_DONE, Link, LinkError, close_rejected};
+use crate::peer_tls::certificate_of;
 
 /// A connection that lasted this long resets the backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(1);
@@ -166,13 +167,11 @@ impl Dialer {
 
     /// Connects and exchanges hellos.
     async fn dial(&mut self) -> Result<Link, LinkError> {
-        let name = CertificateName::node(self.node, &self.context.cluster_name)
-            .map_err(|error| LinkError::Address { address: self.address.clone(), reason: error.to_string() })?;
-        let name = name.to_string();
+        let callee = self.context.peers.read().callee(self.node);
         let addresses = self.context.peers.read().addresses_to_try(self.node, &self.address);
         let (seen, limit) = (self.seen_addresses(), self.context.timing.handshake_timeout);
         let connection = tokio::select! {
-            connected = dial::connect_or_fall_back(&self.context, &name, &addresses, &seen) => connected?,
+            connected = dial::connect_or_fall_back(&self.context, &callee, &addresses, &seen) => connected?,
             // Abort only during TLS. If two nodes dialed each other and both aborted their hellos, they would restart
             // each other forever.
             Ok(()) = self.incarnation_seen.changed() => return Err(LinkError::PeerReconnected),
@@ -197,7 +196,7 @@ impl Dialer {
     async fn handshake(&self, connection: &Connection) -> Result<Link, LinkError> {
         let hello = handshake::exchange(connection, &self.context.hello()).await?;
         if hello.node != self.node {
-            let certificate = CertificateName::node(self.node, &self.context.cluster_name).ok();
+            let certificate = certificate_of(connection).and_then(|der| CertificateName::of_certificate(&der).ok());
             return Err(HandshakeRejection::WrongCertificate { claimed: hello.node, certificate }.into());
         }
         let link = Link { connection: connection.clone(), hello };

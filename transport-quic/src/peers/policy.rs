@@ -89,6 +89,16 @@ impl PeerPolicy {
         &self.known
     }
 
+    /// Returns the listed address and the bootstrap address of a known peer.
+    pub(crate) fn addresses_of(&self, node: NodeId) -> impl Iterator<Item = &String> {
+        let listed = self.known.get(&node).and_then(|known| known.member.as_ref()).map(|member| &member.address);
+        listed.into_iter().chain(self.bootstrap_addresses.get(&node))
+    }
+
+    pub(crate) fn member_addresses(&self) -> Vec<String> {
+        self.known.keys().flat_map(|node| self.addresses_of(*node)).cloned().collect()
+    }
+
     pub(crate) fn mark_has_users(&mut self) {
         self.local.has_users = true;
     }

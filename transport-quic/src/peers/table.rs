@@ -10,6 +10,7 @@ use bytes::Bytes;
 use consensus_api::{ClusterId, Lane, Membership, NodeId};
 
 use super::context::{Context, SharedContext};
+use super::dial::Callee;
 use super::peer::Peer;
 use super::policy::{DialTarget, PeerPolicy};
 use crate::handshake_rejection::HandshakeRejection;
@@ -87,6 +88,13 @@ impl PeerTable {
         addresses.retain(|address| address != first);
         addresses.insert(0, first.to_owned());
         addresses
+    }
+
+    /// Returns what the certificate of a dialed peer must prove. The address in the hello of an incoming connection
+    /// counts too, because the peer's certificate was accepted for it.
+    pub(crate) fn callee(&self, node: NodeId) -> Callee {
+        let advertised = self.peers.get(&node).and_then(|peer| peer.incoming.as_ref()).map(|link| &link.hello.address);
+        Callee { node, addresses: self.policy.addresses_of(node).chain(advertised).cloned().collect() }
     }
 
     /// Returns the address from which the peer has dialed this node. Nodes dial from their listening socket.

@@ -44,13 +44,13 @@ fn generated_keys_are_on_the_curve_p_256() {
 fn an_expired_certificate_is_not_loaded_and_its_signatures_are_rejected() {
     let cluster = TestCluster::new(1);
     let valid = cluster.tls(1);
-    let expired = cluster.authority.node_tls(Path::new("memory"), valid.name(), 0).unwrap();
+    let expired = cluster.authority.node_tls(Path::new("memory"), valid.name().unwrap(), 0).unwrap();
     while SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() <= expired.expires_unix_s() {
         std::thread::sleep(Duration::from_millis(20));
     }
     for (tls, is_accepted) in [(cluster.tls(1), true), (expired, false)] {
-        assert_eq!(tls.check_replaces(&valid).is_ok(), is_accepted);
-        assert_eq!(valid.is_signed_by_a_node(b"claim", &tls.sign(b"claim").unwrap()), is_accepted);
+        assert_eq!(tls.clone().replacing(&valid).is_ok(), is_accepted);
+        assert_eq!(valid.is_signed_by_a_node(b"claim", &tls.sign(b"claim").unwrap(), &[]), is_accepted);
     }
 }
 
@@ -86,7 +86,7 @@ async fn a_node_has_at_most_1024_unfinished_handshakes_and_256_of_one_address() 
 #[test]
 fn retry_packets_do_not_repeat_a_connection_id() {
     let tls = TestCluster::new(1).tls(1);
-    let (server, client) = configs(&tls, &TransportLimits::default(), &LinkTiming::default()).unwrap();
+    let (server, client) = configs(NodeId(1), &tls, &TransportLimits::default(), &LinkTiming::default()).unwrap();
     let mut endpoint = quinn_proto::Endpoint::new(Arc::new(endpoint_config()), Some(Arc::new(server)), false, None);
     let (now, address) = (Instant::now(), "127.0.0.1:1".parse().unwrap());
     let (_, mut dialer) = endpoint.connect(now, client, address, "node-1.test.quorate").unwrap();

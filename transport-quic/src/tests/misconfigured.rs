@@ -84,7 +84,7 @@ fn the_error_names_a_missing_or_damaged_file() {
     let authority = Authority::generate("test", 1).expect("an authority");
     for file in ["ca.pem", "node.pem", "node.key"] {
         authority.write_node(dir.path(), &name, 1).expect("written");
-        assert_eq!(NodeTls::from_dir(dir.path()).expect("complete").name(), &name);
+        assert_eq!(NodeTls::from_dir(dir.path()).expect("complete").name(), Some(&name));
         std::fs::write(dir.path().join(file), "rubbish").expect("written");
         let damaged = NodeTls::from_dir(dir.path()).expect_err("damaged").to_string();
         assert!(damaged.contains(file), "{damaged}");

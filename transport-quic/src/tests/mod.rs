@@ -7,6 +7,7 @@ mod clients;
 mod conformance;
 mod counters;
 mod handshakes;
+mod host_certificates;
 mod hostile;
 mod loss;
 mod members;

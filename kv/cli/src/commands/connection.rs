@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{Arg, Args};
 use kv_client::{ClientTls, HttpClient, HttpError, TlsFiles};
+use transport_quic::NodeFiles;
 
 use super::credentials::CredentialArgs;
 use super::flags::millis;
@@ -26,7 +27,7 @@ pub struct Connection {
         default_value = DEFAULT_ENDPOINTS
     )]
     pub endpoints: Vec<String>,
-    /// Use HTTPS: the directory with ca.pem and, optionally, the certificate and key of a client or node
+    /// Use HTTPS: the directory with ca.pem or ca.crt and, optionally, the certificate and key of a client or node
     #[arg(long, global = true, env = "QUORATE_TLS_DIR", value_name = "DIR")]
     pub tls_dir: Option<PathBuf>,
     #[command(flatten)]
@@ -57,8 +58,11 @@ impl Connection {
     pub(crate) fn tls_files(&self) -> Option<TlsFiles> {
         let dir = self.tls_dir.as_ref()?;
         let client = TlsFiles::in_dir(dir);
-        let node = TlsFiles { cert: dir.join("node.pem"), key: dir.join("node.key"), ..client.clone() };
-        Some(if !client.cert.exists() && node.cert.exists() { node } else { client })
+        let NodeFiles { ca, certificate: cert, key } = NodeFiles::in_dir(dir);
+        if !client.cert.exists() && cert.exists() {
+            return Some(TlsFiles { ca, cert, key });
+        }
+        Some(if client.ca.exists() { client } else { TlsFiles { ca, ..client } })
     }
 
     /// Creates a client for these endpoints. A malformed endpoint is a usage error.

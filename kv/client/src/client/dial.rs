@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsConnector;
 
 use crate::Credentials;
-use crate::tls::ClientTls;
+use crate::tls::{ClientTls, OTHER_HOST};
 use crate::wire::{
     ALPN, ClientHello, Failure, HelloError, HelloRejection, Purpose, RECORD_BYTES_MAX, ServerHello, Welcome, hello,
 };
@@ -66,11 +66,27 @@ impl DialError {
     }
 }
 
+/// An IP address of a node, and the host under which the client has found it.
+#[derive(Clone, Debug)]
+pub(super) struct Target {
+    socket: SocketAddr,
+    /// A node's certificate must be valid for this host, unless it names the node.
+    host: ServerName<'static>,
+}
+
+impl Target {
+    /// Creates the target for `socket`, to which `address` has resolved.
+    fn new(address: &str, socket: SocketAddr) -> Target {
+        let name = address.rsplit_once(':').and_then(|(host, _)| ServerName::try_from(host.to_owned()).ok());
+        Target { socket, host: name.unwrap_or_else(|| socket.ip().into()) }
+    }
+}
+
 /// A connection after its TLS handshake.
 #[derive(Debug)]
 pub(super) struct Connected {
     pub(super) stream: Stream,
-    pub(super) target: SocketAddr,
+    pub(super) target: Target,
     /// The duration of the TLS handshake. That of TCP's would be too short behind a proxy.
     pub(super) round_trip: Duration,
 }
@@ -115,12 +131,12 @@ impl Dialer {
     /// Opens the connection of a watch, and sends the frame with its request.
     pub(super) async fn dial_watch(
         &self,
-        target: SocketAddr,
+        target: Target,
         cluster: ClusterId,
         request: &[u8],
     ) -> Result<Stream, DialError> {
         // The semaphore is never closed.
-        let (_permit, address) = (self.watch_dials.acquire().await, target.to_string());
+        let (_permit, address) = (self.watch_dials.acquire().await, target.socket.to_string());
         let connected = self.connect(&self.connector().await, &address, target).await?;
         Ok(self.greet(&address, connected, Some(cluster), Purpose::Watch, request).await?.0.stream)
     }
@@ -134,21 +150,16 @@ impl Dialer {
     /// Resolves `host:port`, and completes a handshake with one of its addresses.
     async fn resolve_and_connect(&self, connector: &TlsConnector, address: &str) -> Result<Connected, DialError> {
         let targets = self.step(address, tokio::net::lookup_host(address)).await?;
-        let attempts = targets.take(ATTEMPTS_MAX).map(|target| self.connect(connector, address, target)).collect();
+        let targets = targets.take(ATTEMPTS_MAX).map(|socket| Target::new(address, socket));
+        let attempts = targets.map(|target| self.connect(connector, address, target)).collect();
         first_success(attempts, ATTEMPT_DELAY).await.1
     }
 
-    async fn connect(
-        &self,
-        connector: &TlsConnector,
-        address: &str,
-        target: SocketAddr,
-    ) -> Result<Connected, DialError> {
-        let socket = self.step(address, TcpStream::connect(target)).await?;
+    async fn connect(&self, connector: &TlsConnector, address: &str, target: Target) -> Result<Connected, DialError> {
+        let socket = self.step(address, TcpStream::connect(target.socket)).await?;
         socket.set_nodelay(true).map_err(|error| failed(address, &error))?;
-        // The server name here is a placeholder: the verifier in `tls` checks the name in the certificate.
-        let (name, began) = (ServerName::from(target.ip()), Instant::now());
-        let stream = self.step(address, connector.connect(name, socket)).await?;
+        let began = Instant::now();
+        let stream = self.step(address, connector.connect(target.host.clone(), socket)).await?;
         Ok(Connected { stream, target, round_trip: began.elapsed() })
     }
 
@@ -237,6 +248,7 @@ fn failed(address: &str, error: &io::Error) -> DialError {
             AlertReceived(AlertDescription::CertificateExpired)
             | InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. }),
         ) => tls(&"a certificate has expired"),
+        Some(InvalidCertificate(CertificateError::NotValidForNameContext { .. })) => tls(&OTHER_HOST),
         Some(AlertReceived(_) | InvalidCertificate(_)) => {
             tls(&"the node and this client do not have certificates from the same cluster")
         }

@@ -15,7 +15,6 @@
 mod dialing;
 
 use std::future::poll_fn;
-use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
@@ -25,7 +24,7 @@ use kv_api::SessionId;
 use tokio::sync::watch;
 
 use super::clock;
-use super::dial::Dialer;
+use super::dial::{Dialer, Target};
 use super::error::ClientError;
 use super::link::Link;
 use super::liveness::{Expected, StallTolerance};
@@ -38,10 +37,10 @@ use dialing::Attempt;
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The node of the active link, to which watches connect as well.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct ActiveNode {
     pub(super) link: LinkId,
-    pub(super) target: SocketAddr,
+    pub(super) target: Target,
     pub(super) cluster: ClusterId,
 }
 

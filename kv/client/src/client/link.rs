@@ -4,14 +4,13 @@
 //! next frame.
 
 use std::io;
-use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
 use tokio::io::{AsyncReadExt, AsyncWrite};
 
-use super::dial::{Connected, Dialed, Stream, describe};
+use super::dial::{Connected, Dialed, Stream, Target, describe};
 use super::liveness::{Liveness, StallTolerance};
 use super::request_tracker::LinkId;
 use crate::wire::{FrameReader, Leader, Requests, ServerMessage, Welcome, append_frame};
@@ -23,7 +22,7 @@ pub(super) struct Link {
     /// The address that was dialed.
     pub(super) address: String,
     /// The address that `address` has resolved to.
-    pub(super) target: SocketAddr,
+    pub(super) target: Target,
     pub(super) welcome: Welcome,
     pub(super) liveness: Liveness,
     /// Whether the last responses said that the node cannot serve requests.

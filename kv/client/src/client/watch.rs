@@ -206,7 +206,9 @@ impl WatchTask {
             };
             let before = self.position;
             let mut connections = self.connections.clone();
-            let is_replaced = |status: &DriverStatus| status.connection.is_some_and(|active| active.link != node.link);
+            let link = node.link;
+            let is_replaced =
+                |status: &DriverStatus| status.connection.as_ref().is_some_and(|active| active.link != link);
             let end = tokio::select! {
                 end = self.read_stream(node) => end,
                 // Follow the client at once: the old node may be silent, and then never ends the stream.
@@ -264,7 +266,7 @@ impl WatchTask {
             });
             if let Ok(decided) = timeout(self.start_timeout, decided).await {
                 let status = decided.ok()?;
-                return status.connection.map(Ok).or(status.failure.clone().map(Err));
+                return status.connection.clone().map(Ok).or(status.failure.clone().map(Err));
             }
             let failure = self.connections.borrow().failure.clone();
             if let Some(error @ (ClientError::Incompatible { .. } | ClientError::Denied { .. })) = failure {

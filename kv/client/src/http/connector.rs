@@ -19,7 +19,7 @@ use tokio::net::TcpStream;
 use tower_service::Service;
 
 use crate::error::HttpError;
-use crate::tls::ClientTls;
+use crate::tls::{ClientTls, OTHER_HOST};
 
 /// The time limit for a TCP connect. All addresses of one family share it.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -139,6 +139,7 @@ fn rejected_certificate(error: &rustls::Error) -> Option<&'static str> {
         rustls::Error::InvalidCertificate(CertificateError::NotValidYetContext { .. }) => {
             Some("the node's certificate is not valid yet")
         }
+        rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. }) => Some(OTHER_HOST),
         rustls::Error::InvalidCertificate(_) => Some("the node's certificate is of another CA or cluster"),
         rustls::Error::AlertReceived(CertificateExpired) => {
             Some("this client's certificate has expired or is not valid yet")

@@ -136,11 +136,8 @@ mod tests {
         let log = crate::testing::FakeLog::alone();
         log.change_users(&AuthChange::SetEnabled(true));
         let service = log.service();
-        let certificate = transport_quic::CertificateName::client("ada", "test").ok();
-        let ada = Principal::new(
-            Caller { address: [10, 0, 0, 1].into(), certificate, common_name: None, is_encrypted: true },
-            None,
-        );
+        let certificate = transport_quic::CertificateName::client("ada", "test").ok().map(Into::into);
+        let ada = Principal::new(Caller { address: [10, 0, 0, 1].into(), certificate, is_encrypted: true }, None);
         for (role, is_limited) in [(UserRole::Write, true), (UserRole::Admin, false)] {
             let user = User { id: 1, grants: vec![Grant { role, prefix: "a/".into() }], ..User::default() };
             log.change_users(&AuthChange::PutUser { name: "ada".into(), user });

@@ -2,18 +2,15 @@
 
 use std::net::IpAddr;
 
-use transport_quic::CertificateName;
+use transport_quic::CertificateHolder;
 
 /// The client of a connection. The HTTP server puts this value in the extensions of each request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Caller {
     /// The client's address. An IPv4-mapped IPv6 address is converted to IPv4.
     pub address: IpAddr,
-    /// The name in the client's certificate, if TLS has verified a certificate of this cluster.
-    pub certificate: Option<CertificateName>,
-    /// On etcd's port, the common name of a verified certificate that has no name of any cluster. As in etcd, it names a
-    /// user.
-    pub common_name: Option<String>,
+    /// The holder of the client's certificate, if TLS has verified a certificate that names no other cluster.
+    pub certificate: Option<CertificateHolder>,
     /// Whether the connection uses TLS. Plain HTTP is served only on loopback or with `--insecure`.
     pub is_encrypted: bool,
 }

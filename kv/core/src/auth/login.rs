@@ -15,6 +15,7 @@ use ring::digest::{Context, Digest, SHA256};
 use transport_quic::{NodeSignature, NodeTls, TransportError};
 
 use super::{AuditLine, Auth, Caller, Principal};
+use crate::certificates::Certificates;
 use crate::error::AuthError;
 
 /// The maximum number of certificates in a token, which bounds the work for a forged token.
@@ -37,7 +38,7 @@ pub enum LoginError {
 impl Auth {
     /// Creates a principal from a user's token or a login token. This may verify a signature, so cache the result.
     pub fn principal_with_token(&self, caller: Caller, token: &str) -> Principal {
-        Principal::with_any_token(caller, token, &self.certificates.current().node)
+        Principal::with_any_token(caller, token, &self.certificates)
     }
 
     /// Exchanges a password for a login token. Without a quorum, the node checks the locally stored users, and reports
@@ -81,12 +82,13 @@ fn issue(tls: &NodeTls, user: &str, stored: &PasswordHash) -> Result<Secret, Tra
 }
 
 /// Returns the fingerprint in a login token, if a node has signed it.
-pub(super) fn verify(tls: &NodeTls, token: &str) -> Option<Vec<u8>> {
+pub(super) fn verify(certificates: &Certificates, token: &str) -> Option<Vec<u8>> {
     let (claim, proof) = token.split_once(':')?;
     let fingerprint = BASE64.decode(claim.split_once('.')?.1).ok()?;
     let mut parts = proof.splitn(1 + CHAIN_MAX, '.').map(|part| BASE64.decode(part).ok());
     let signature = NodeSignature { bytes: parts.next()??, chain: parts.collect::<Option<_>>()? };
-    tls.is_signed_by_a_node(claim.as_bytes(), &signature).then_some(fingerprint)
+    let members = certificates.member_addresses();
+    certificates.current().node.is_signed_by_a_node(claim.as_bytes(), &signature, &members).then_some(fingerprint)
 }
 
 #[cfg(test)]
@@ -107,7 +109,7 @@ mod tests {
         let node = |id, cluster| CertificateName::node(NodeId(id), cluster).unwrap();
         let stored = PasswordHash { iterations: NonZeroU32::MIN, salt: [1; 16], hash: [2; 32] };
         let token_of = |ca, name| issue(&tls(ca, name), "ada", &stored).unwrap().0;
-        let (verifier, token) = (tls(&ours, node(1, "a")), token_of(&ours, node(2, "a")));
+        let (verifier, token) = (Certificates::new(tls(&ours, node(1, "a"))).unwrap(), token_of(&ours, node(2, "a")));
         assert_eq!(verify(&verifier, &token).unwrap(), fingerprint(&stored).as_ref());
 
         let (without_certificate, certificate) = token.rsplit_once('.').unwrap();

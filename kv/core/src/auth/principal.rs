@@ -8,10 +8,11 @@ use kv_api::{Credentials, Secret};
 use kv_machine::{AuthState, PasswordHash, User};
 use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
-use transport_quic::{CertificateName, CertificateRole, NodeTls};
+use transport_quic::{CertificateHolder, CertificateRole};
 
 use super::login;
 use crate::auth::Caller;
+use crate::certificates::Certificates;
 use crate::error::AuthError;
 
 /// A client certificate with this name has the admin role. No user can have this name.
@@ -44,10 +45,12 @@ impl Principal {
         Principal { caller, credentials, matched: Mutex::default(), fingerprint: None }
     }
 
-    /// Creates a principal from a user's token or a login token. The signature of a login token is verified here, with
-    /// `tls`.
-    pub(super) fn with_any_token(caller: Caller, token: &str, tls: &NodeTls) -> Principal {
-        Principal { fingerprint: login::verify(tls, token), ..Principal::new(caller, Some(Credentials::token(token))) }
+    /// Creates a principal from a user's token or a login token. The signature of a login token is verified here.
+    pub(super) fn with_any_token(caller: Caller, token: &str, certificates: &Certificates) -> Principal {
+        Principal {
+            fingerprint: login::verify(certificates, token),
+            ..Principal::new(caller, Some(Credentials::token(token)))
+        }
     }
 
     /// Returns what the connection has established about the client.
@@ -65,20 +68,23 @@ impl Principal {
         self.credentials.as_ref()
     }
 
-    fn certificate(&self) -> Option<&CertificateRole> {
-        self.caller.certificate.as_ref().map(CertificateName::role)
+    fn certified_role(&self) -> Option<&CertificateRole> {
+        match &self.caller.certificate {
+            Some(CertificateHolder::Named(name)) => Some(name.role()),
+            _ => None,
+        }
     }
 
     fn has_certificate(&self) -> bool {
-        self.caller.certificate.is_some() || self.caller.common_name.is_some()
+        self.caller.certificate.is_some()
     }
 
     /// Returns the user that the certificate names. A common name never gives the built-in admin role, because no user can
     /// have that name.
     fn certified_user(&self) -> Option<&String> {
-        match self.certificate() {
-            Some(CertificateRole::Client(name)) => Some(name),
-            _ => self.caller.common_name.as_ref(),
+        match (self.certified_role(), &self.caller.certificate) {
+            (Some(CertificateRole::Client(name)), _) | (_, Some(CertificateHolder::Other(Some(name)))) => Some(name),
+            _ => None,
         }
     }
 
@@ -94,18 +100,16 @@ impl Principal {
 
     /// Returns the node whose certificate authenticates the client, unless credentials override the certificate.
     pub(super) fn node(&self) -> Option<NodeId> {
-        match (&self.credentials, self.certificate()) {
+        match (&self.credentials, self.certified_role()) {
             (None, Some(CertificateRole::Node(node))) => Some(*node),
             _ => None,
         }
     }
 
     pub(super) fn is_built_in_admin(&self) -> bool {
-        match (&self.credentials, self.certificate()) {
-            (None, Some(CertificateRole::Node(_))) => true,
-            (None, Some(CertificateRole::Client(name))) => name == ADMIN,
-            _ => false,
-        }
+        let is_node = self.caller.certificate.as_ref().is_some_and(CertificateHolder::is_node);
+        let is_admin = matches!(self.certified_role(), Some(CertificateRole::Client(name)) if name == ADMIN);
+        self.credentials.is_none() && (is_node || is_admin)
     }
 
     pub(super) fn has_matched(&self, stored: &PasswordHash) -> bool {
@@ -143,14 +147,15 @@ impl Principal {
     /// Describes the claimed identity for the audit log. An unknown user name is omitted, because it may be a password
     /// that was typed in the wrong field.
     pub fn describe(&self, state: &AuthState) -> String {
-        let (kind, name) = match (&self.credentials, self.certificate()) {
+        let (kind, name) = match (&self.credentials, self.certified_role()) {
             (Some(Credentials::Password { user, .. }), _) => ("password", user.as_str()),
             (Some(Credentials::Token(token)), _) => ("token", user_in(token)),
             (None, Some(CertificateRole::Client(name))) => return format!("certificate:{name}"),
             (None, Some(CertificateRole::Node(node))) => return format!("node:{node}"),
-            (None, None) => match &self.caller.common_name {
-                Some(name) => ("common-name", name.as_str()),
-                None => return "anonymous".to_owned(),
+            (None, None) => match &self.caller.certificate {
+                Some(CertificateHolder::Host(host)) => return format!("node:{host}"),
+                Some(CertificateHolder::Other(Some(name))) => ("common-name", name.as_str()),
+                _ => return "anonymous".to_owned(),
             },
         };
         format!("{kind}:{}", if state.users.contains_key(name) { name } else { "?" })

@@ -42,8 +42,8 @@ mod tests {
         log.change_users(&AuthChange::SetEnabled(true));
         let service = log.service();
         let check = |node: u64| {
-            let certificate = Some(CertificateName::node(NodeId(node), "test").unwrap());
-            let caller = Caller { address: [10, 0, 0, 1].into(), certificate, common_name: None, is_encrypted: true };
+            let certificate = Some(CertificateName::node(NodeId(node), "test").unwrap().into());
+            let caller = Caller { address: [10, 0, 0, 1].into(), certificate, is_encrypted: true };
             service.auth().permissions(&Principal::new(caller, None)).check(Need::CLUSTER_ADMIN)
         };
         assert_eq!(check(2), Ok(()));

@@ -55,9 +55,8 @@ fn log_rejection(error: &TransportError) {
 fn replace(certificates: &Certificates, directory: &Path, pem: NodePem) -> Result<(), TransportError> {
     let current = certificates.current();
     if pem != *current.node.pem() {
-        let new = NodeTls::from_pem(directory, pem)?;
-        new.check_replaces(&current.node)?;
-        certificates.0.send_replace(Loaded::new(new)?);
+        let new = NodeTls::from_pem(directory, pem)?.replacing(&current.node)?;
+        certificates.versions.send_replace(Loaded::new(new)?);
         tracing::info!(expires_unix_s = certificates.expires_unix_s(), "certificates reloaded");
     }
     Ok(())

@@ -12,7 +12,7 @@ pub enum AuthError {
     Anonymous,
     /// Authentication is disabled, and the client uses TLS without a client certificate.
     #[error(
-        "until 'kv-service auth enable', HTTPS needs a client certificate; add --tls-dir with one; outside etcd's port, it must have a name like client-NAME.CLUSTER.quorate"
+        "until 'kv-service auth enable', HTTPS needs a client certificate; add --tls-dir with one that this cluster's authority has signed, and that names no other cluster"
     )]
     CertificateNeeded,
     /// The credentials are wrong. An unknown user gets the same error, so that names cannot be guessed.

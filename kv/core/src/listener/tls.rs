@@ -9,7 +9,6 @@ use kv_api::protocol::{ErrorCode, HTTPS_REQUIRED, NATIVE_PORT};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use transport_quic::CertificateName;
 
 use crate::auth::Caller;
 use crate::certificates::Certificates;
@@ -57,20 +56,18 @@ impl TlsPolicy {
         let address = stream.peer_addr().ok()?.ip().to_canonical();
         let mut first = [0];
         stream.peek(&mut first).await.ok().filter(|read| *read == 1)?;
-        let loaded = match &self.certificates {
-            Some(certificates) if first == [HANDSHAKE_RECORD] => certificates.current(),
+        let certificates = match &self.certificates {
+            Some(certificates) if first == [HANDSHAKE_RECORD] => certificates,
             _ if self.is_required => {
                 let message = if self.protocol == Protocol::Native { NATIVE_PORT } else { HTTPS_REQUIRED };
                 close_with(&mut stream, bad_request(message).as_bytes()).await;
                 return None;
             }
             _ => {
-                return Some((
-                    Box::new(stream),
-                    Caller { address, certificate: None, common_name: None, is_encrypted: false },
-                ));
+                return Some((Box::new(stream), Caller { address, certificate: None, is_encrypted: false }));
             }
         };
+        let loaded = certificates.current();
         let acceptor = match self.protocol {
             Protocol::Http1 => &loaded.acceptor,
             Protocol::Http2 => &loaded.http2_acceptor,
@@ -80,11 +77,8 @@ impl TlsPolicy {
         match Box::pin(acceptor.accept(stream).into_fallible()).await {
             Ok(stream) => {
                 let verified = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-                let name = verified.and_then(|der| CertificateName::of_certificate(der).ok());
-                let is_for_etcd = self.protocol == Protocol::Http2;
-                let common_name = verified.filter(|_| is_for_etcd).and_then(|der| transport_quic::common_name_of(der));
-                let certificate = name.filter(|name| name.cluster() == loaded.node.name().cluster());
-                Some((Box::new(stream), Caller { address, certificate, common_name, is_encrypted: true }))
+                let certificate = verified.and_then(|der| loaded.node.holder_of(der, &certificates.member_addresses()));
+                Some((Box::new(stream), Caller { address, certificate, is_encrypted: true }))
             }
             Err((error, mut stream)) => {
                 tracing::debug!(%address, ?error, "TLS handshake failed");

@@ -57,7 +57,12 @@ impl HostNames {
     fn accept(&self, host: &str) -> bool {
         let host = host.trim_start_matches('[').trim_end_matches([']', '.']);
         let is_local = !host.is_empty() && !host.contains('.');
-        is_local || host.parse::<IpAddr>().is_ok() || self.0.iter().any(|name| host.eq_ignore_ascii_case(name))
+        // The names of a certificate may include a wildcard, which stands for one label.
+        let matches = |name: &String| match (name.strip_prefix("*."), host.split_once('.')) {
+            (Some(domain), Some((_, parent))) => parent.eq_ignore_ascii_case(domain),
+            _ => host.eq_ignore_ascii_case(name),
+        };
+        is_local || host.parse::<IpAddr>().is_ok() || self.0.iter().any(matches)
     }
 }
 
@@ -112,7 +117,8 @@ mod tests {
 
     fn outcome(headers: &[(&'static str, &str)]) -> Result<(), ErrorCode> {
         let headers = headers.iter().map(|(name, value)| (HeaderName::from_static(name), value.parse().unwrap()));
-        check(&headers.collect(), &HostNames::new(&["kv.example".to_owned()])).map_err(|error| error.code())
+        check(&headers.collect(), &HostNames::new(&["kv.example".to_owned(), "*.pods.example".to_owned()]))
+            .map_err(|error| error.code())
     }
 
     #[test]
@@ -129,6 +135,12 @@ mod tests {
         assert_eq!(outcome(&typed), Ok(()));
         let curl = [("host", "localhost:8001"), ("content-type", "application/x-www-form-urlencoded")];
         assert_eq!(outcome(&curl), Ok(()));
+    }
+
+    #[test]
+    fn a_wildcard_stands_for_one_label() {
+        let hosts = ["a.pods.example:1", "a.b.pods.example", "pods.example", "a.xpods.example"];
+        assert_eq!(hosts.map(|host| outcome(&[("host", host)]).is_ok()), [true, false, false, false]);
     }
 
     #[test]

@@ -52,8 +52,8 @@ impl AuthFixture {
 
     /// Returns a client with the user's certificate.
     fn client(&self, user: &str) -> Arc<Client> {
-        let certificate = Some(CertificateName::client(user, "test").unwrap());
-        let caller = Caller { address: [127, 0, 0, 1].into(), certificate, common_name: None, is_encrypted: true };
+        let certificate = Some(CertificateName::client(user, "test").unwrap().into());
+        let caller = Caller { address: [127, 0, 0, 1].into(), certificate, is_encrypted: true };
         Arc::new(Client { store: self.test.store.clone(), principal: Principal::new(caller, None) })
     }
 

@@ -20,8 +20,7 @@ use super::errors::ApiError;
 use super::sender::{ACCOUNT, PRINCIPAL, principal};
 
 /// The caller of a request that comes from this process instead of a connection.
-const LOCAL: Caller =
-    Caller { address: IpAddr::V4(Ipv4Addr::UNSPECIFIED), certificate: None, common_name: None, is_encrypted: false };
+const LOCAL: Caller = Caller { address: IpAddr::V4(Ipv4Addr::UNSPECIFIED), certificate: None, is_encrypted: false };
 
 tokio::task_local! {
     /// The audit line of the current request, if the request is audited.

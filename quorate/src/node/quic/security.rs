@@ -12,7 +12,8 @@ use crate::node::error::StartError;
 #[non_exhaustive]
 pub enum Security {
     /// Reads `ca.pem`, `node.pem` and `node.key` from this directory at the start. `kv-service cert` and
-    /// [`Authority`](transport_quic::Authority) create these files.
+    /// [`Authority`](transport_quic::Authority) create these files. A certificate of another authority must be valid for
+    /// the node's advertised host; its files may also be `ca.crt`, `tls.crt` and `tls.key`.
     Certificates(PathBuf),
     /// Uses certificates that the program has loaded itself.
     Loaded(Box<NodeTls>),

@@ -222,7 +222,7 @@ impl Driver {
         self.set_leader(link.welcome.leader.clone());
         // The known nodes may all be removed from the cluster before this client hears of another leader.
         link.welcome.members.iter().for_each(|address| self.add_endpoint(address));
-        let connection = Some(ActiveNode { link: link.id, target: link.target, cluster: link.welcome.cluster });
+        let connection = Some(ActiveNode { link: link.id, target: link.target.clone(), cluster: link.welcome.cluster });
         self.active = Some(link);
         self.status.send_modify(|status| {
             *status = DriverStatus { connection, session: status.session, failure: None, failures: 0 };
