@@ -18,6 +18,9 @@ RULES = [
     "cannot replace itself",
     "twice in one branch",
     "cannot import|invalid import step",
+    "invalid key or range",
+    # The schema counts characters, and the API counts bytes.
+    "invalid user name",
     # About the state of the cluster.
     "never use a number twice",
     "the last voter cannot be removed",

@@ -28,7 +28,7 @@ impl From<String> for Secret {
 pub enum Credentials {
     /// A user name and password, sent over HTTP with the `Basic` scheme.
     Password {
-        /// The name of the user.
+        /// The name of the user. Over HTTP it must not contain a colon (RFC 7617 §2); such a user needs a token.
         user: String,
         /// The password, in plain text.
         password: Secret,

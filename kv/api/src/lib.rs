@@ -25,13 +25,16 @@ mod engine_catalog;
 mod import;
 mod item;
 mod json;
+mod key_set;
 mod limits;
 pub mod mvcc;
+mod name;
 pub mod protocol;
 mod range;
 mod relation;
 mod reply;
 mod request;
+mod scope;
 mod session;
 mod watch_position;
 pub mod wire;
@@ -43,13 +46,16 @@ pub use credentials::{Credentials, Secret};
 pub use engine_catalog::{EngineCatalog, UnknownEngine};
 pub use import::{IMPORT_ITEMS_MAX, ImportError, ImportReply, ImportRequest, ImportStep, ImportedLease};
 pub use item::{Change, Item, ScanItem, ScanPage};
+pub use key_set::KeySet;
 pub use limits::{
     BATCH_RESULT_BYTES_MAX, BATCH_WRITTEN_BYTES_MAX, ITEM_OVERHEAD_BYTES, KvLimits, Quantity, TXN_ORDERED_BYTES_MAX,
     TXN_RESULT_BYTES_MAX,
 };
+pub use name::{NAME_BYTES_MAX, ShownName};
 pub use range::KeyRange;
 pub use relation::Relation;
 pub use reply::{Deleted, OperationResult, Reply, SessionLimit, TxnReply, Written};
 pub use request::{Batch, Replies, Request};
+pub use scope::Scope;
 pub use session::{SessionId, SessionIdError, SessionInfo, SessionOwner, SessionPage, SessionTag};
 pub use watch_position::{WatchPosition, WatchPositionError};

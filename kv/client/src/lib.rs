@@ -90,7 +90,7 @@ pub use http::{HttpClient, HttpSession, ReadOptions, Removal, ScanRequest, Snaps
 /// The types that both clients share.
 pub use kv_api::{
     Change, Compare, Credentials, Deleted, Expect, Grant, Item, KeyRange, Operation, OperationResult, Relation,
-    ScanItem, ScanPage, Secret, SessionId, SessionInfo, SessionPage, Target, Txn, TxnReply, UserRole, WatchPosition,
-    WatchPositionError, Written, protocol, wire,
+    ScanItem, ScanPage, Scope, Secret, SessionId, SessionInfo, SessionPage, ShownName, Target, Txn, TxnReply, UserRole,
+    WatchPosition, WatchPositionError, Written, protocol, wire,
 };
 pub use tls::{ClientTls, TlsError, TlsFiles};

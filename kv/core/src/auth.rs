@@ -21,6 +21,7 @@ mod permissions;
 mod principal;
 mod removed_nodes;
 mod revocation;
+mod token_name;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,6 +40,7 @@ use permissions::Enforcement;
 pub(crate) use admin_permit::AdminPermit;
 pub use audit::AuditLine;
 pub use caller::Caller;
+pub use changes::CredentialRules;
 pub use login::LoginError;
 pub use named_roles::RoleRequest;
 pub use permissions::{Need, Permissions};

@@ -11,8 +11,8 @@ use async_trait::async_trait;
 use etcd_proto as pb;
 use etcd_proto::auth_server::Auth;
 use etcd_proto::{AuthStatusRequest, AuthStatusResponse, AuthenticateRequest, AuthenticateResponse};
-use kv_api::Secret;
 use kv_api::protocol::AuthRequest;
+use kv_api::{Secret, ShownName};
 use kv_core::AuthError;
 use kv_core::auth::{LoginError, RoleRequest};
 use tonic::{Request, Response, Result};
@@ -87,7 +87,7 @@ impl Auth for AuthService {
 
     async fn user_add(&self, request: Request<pb::AuthUserAddRequest>) -> Result<Response<pb::AuthUserAddResponse>> {
         let (client, pb::AuthUserAddRequest { name, password, options }) = split(request);
-        let action = format!("UserAdd: {name}");
+        let action = format!("UserAdd: {}", ShownName(&name));
         let has_password = !options.is_some_and(|options| options.no_password);
         let password = has_password.then_some(Secret(password));
         let change = non_empty("user", name).map(|user| AuthRequest::AddUser { user, password });
@@ -97,7 +97,8 @@ impl Auth for AuthService {
 
     async fn user_get(&self, request: Request<pb::AuthUserGetRequest>) -> Result<Response<pb::AuthUserGetResponse>> {
         let (client, pb::AuthUserGetRequest { name }) = split(request);
-        let roles = inspect(&client, &format!("UserGet: {name}"), &|own| own.roles_of_user(&name)).await?;
+        let roles =
+            inspect(&client, &format!("UserGet: {}", ShownName(&name)), &|own| own.roles_of_user(&name)).await?;
         Ok(Response::new(pb::AuthUserGetResponse { header: self.header(), roles }))
     }
 
@@ -112,7 +113,7 @@ impl Auth for AuthService {
         request: Request<pb::AuthUserDeleteRequest>,
     ) -> Result<Response<pb::AuthUserDeleteResponse>> {
         let (client, pb::AuthUserDeleteRequest { name }) = split(request);
-        let action = format!("UserDelete: {name}");
+        let action = format!("UserDelete: {}", ShownName(&name));
         change_users(&client, &action, Ok(AuthRequest::RemoveUser { user: name })).await?;
         Ok(Response::new(pb::AuthUserDeleteResponse { header: self.header() }))
     }
@@ -122,8 +123,14 @@ impl Auth for AuthService {
         request: Request<pb::AuthUserChangePasswordRequest>,
     ) -> Result<Response<pb::AuthUserChangePasswordResponse>> {
         let (client, pb::AuthUserChangePasswordRequest { name, password }) = split(request);
-        let action = format!("UserChangePassword: {name}");
-        change_users(&client, &action, Ok(AuthRequest::SetPassword { user: name, password: Secret(password) })).await?;
+        let action = format!("UserChangePassword: {}", ShownName(&name));
+        // After a change to the empty password, etcd accepts no password of the user.
+        let change = if password.is_empty() {
+            AuthRequest::RemovePassword { user: name }
+        } else {
+            AuthRequest::SetPassword { user: name, password: Secret(password) }
+        };
+        change_users(&client, &action, Ok(change)).await?;
         Ok(Response::new(pb::AuthUserChangePasswordResponse { header: self.header() }))
     }
 
@@ -132,7 +139,7 @@ impl Auth for AuthService {
         request: Request<pb::AuthUserGrantRoleRequest>,
     ) -> Result<Response<pb::AuthUserGrantRoleResponse>> {
         let (client, pb::AuthUserGrantRoleRequest { user, role }) = split(request);
-        let action = format!("UserGrantRole: {role} to {user}");
+        let action = format!("UserGrantRole: {} to {}", ShownName(&role), ShownName(&user));
         change_roles(&client, &action, Ok(RoleRequest::Grant { user, role })).await?;
         Ok(Response::new(pb::AuthUserGrantRoleResponse { header: self.header() }))
     }
@@ -142,21 +149,22 @@ impl Auth for AuthService {
         request: Request<pb::AuthUserRevokeRoleRequest>,
     ) -> Result<Response<pb::AuthUserRevokeRoleResponse>> {
         let (client, pb::AuthUserRevokeRoleRequest { name, role }) = split(request);
-        let action = format!("UserRevokeRole: {role} from {name}");
+        let action = format!("UserRevokeRole: {} from {}", ShownName(&role), ShownName(&name));
         change_roles(&client, &action, Ok(RoleRequest::Revoke { user: name, role })).await?;
         Ok(Response::new(pb::AuthUserRevokeRoleResponse { header: self.header() }))
     }
 
     async fn role_add(&self, request: Request<pb::AuthRoleAddRequest>) -> Result<Response<pb::AuthRoleAddResponse>> {
         let (client, pb::AuthRoleAddRequest { name }) = split(request);
-        let action = format!("RoleAdd: {name}");
+        let action = format!("RoleAdd: {}", ShownName(&name));
         change_roles(&client, &action, non_empty("role", name).map(|role| RoleRequest::Add { role })).await?;
         Ok(Response::new(pb::AuthRoleAddResponse { header: self.header() }))
     }
 
     async fn role_get(&self, request: Request<pb::AuthRoleGetRequest>) -> Result<Response<pb::AuthRoleGetResponse>> {
         let (client, pb::AuthRoleGetRequest { role }) = split(request);
-        let grants = inspect(&client, &format!("RoleGet: {role}"), &|own| own.grants_of_role(&role)).await?;
+        let grants =
+            inspect(&client, &format!("RoleGet: {}", ShownName(&role)), &|own| own.grants_of_role(&role)).await?;
         Ok(Response::new(pb::AuthRoleGetResponse { header: self.header(), perm: permissions::of_grants(&grants) }))
     }
 
@@ -171,7 +179,7 @@ impl Auth for AuthService {
         request: Request<pb::AuthRoleDeleteRequest>,
     ) -> Result<Response<pb::AuthRoleDeleteResponse>> {
         let (client, pb::AuthRoleDeleteRequest { role }) = split(request);
-        let action = format!("RoleDelete: {role}");
+        let action = format!("RoleDelete: {}", ShownName(&role));
         change_roles(&client, &action, Ok(RoleRequest::Remove { role })).await?;
         Ok(Response::new(pb::AuthRoleDeleteResponse { header: self.header() }))
     }
@@ -182,7 +190,7 @@ impl Auth for AuthService {
     ) -> Result<Response<pb::AuthRoleGrantPermissionResponse>> {
         let (client, pb::AuthRoleGrantPermissionRequest { name, perm }) = split(request);
         let granted = perm.as_ref().map(permissions::describe).unwrap_or_default();
-        let action = format!("RoleGrantPermission: {name} gets {granted}");
+        let action = format!("RoleGrantPermission: {} gets {granted}", ShownName(&name));
         change_roles(&client, &action, permissions::grant(name, perm)).await?;
         Ok(Response::new(pb::AuthRoleGrantPermissionResponse { header: self.header() }))
     }
@@ -192,9 +200,13 @@ impl Auth for AuthService {
         request: Request<pb::AuthRoleRevokePermissionRequest>,
     ) -> Result<Response<pb::AuthRoleRevokePermissionResponse>> {
         let (client, pb::AuthRoleRevokePermissionRequest { role, key, range_end }) = split(request);
-        let action = format!("RoleRevokePermission: {role} loses {}", permissions::describe_keys(&key, &range_end));
-        let keys = permissions::keys(key, range_end);
-        change_roles(&client, &action, Ok(RoleRequest::RemovePermission { role, keys })).await?;
+        let action = format!(
+            "RoleRevokePermission: {} loses {}",
+            ShownName(&role),
+            permissions::describe_keys(&key, &range_end)
+        );
+        let scope = permissions::scope(key, range_end);
+        change_roles(&client, &action, Ok(RoleRequest::RemovePermission { role, scope })).await?;
         Ok(Response::new(pb::AuthRoleRevokePermissionResponse { header: self.header() }))
     }
 }

@@ -16,9 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::Data;
 use consensus_api::codec::{self, CodecError};
-use kv_api::{Batch, Grant, ImportRequest, UserRole};
+use kv_api::{Batch, Grant, ImportRequest, KeySet, UserRole};
 use serde::{Deserialize, Serialize};
 
 /// The reply to a void entry. Nothing changed; check the permissions again.
@@ -26,7 +25,7 @@ pub const AUTH_CHANGED_REPLY: &[u8] = b"auth changed";
 
 /// The named role that gives the role `admin` on the empty prefix, whether or not it has been added.
 pub const ROOT_ROLE: &str = "root";
-static ROOT_GRANT: Grant = Grant { role: UserRole::Admin, prefix: Data(Bytes::new()) };
+static ROOT_GRANT: Grant = Grant::CLUSTER_ADMIN;
 
 /// A batch itself begins with [`codec::VERSION`].
 const BATCH_TAG: u8 = 0xa1;
@@ -193,6 +192,11 @@ impl AuthState {
         user.grants.iter().chain(self.roles_of(user).flat_map(move |role| self.grants_of_role(role)))
     }
 
+    /// Returns the keys on which the user has `role`, through any of its grants.
+    pub fn keys_of<'a>(&'a self, user: &'a User, role: UserRole) -> KeySet<'a> {
+        Grant::keys_with(role, self.grants_of(user))
+    }
+
     /// Returns the id of the user that the change removes, if any.
     pub(crate) fn user_removed_by(&self, change: &AuthChange) -> Option<u32> {
         let AuthChange::RemoveUser { name } = change else { return None };
@@ -203,15 +207,9 @@ impl AuthState {
     pub(crate) fn readers_restricted_in(&self, next: &AuthState) -> BTreeSet<u32> {
         let remaining = self.users.iter().filter_map(|(name, user)| Some((user, next.users.get(name)?)));
         let restricted = remaining.filter(|(user, next_user)| {
-            let (before, after) = (self.readable_prefixes(user), next.readable_prefixes(next_user));
-            before.difference(&after).any(|lost| !after.iter().any(|kept| lost.starts_with(kept)))
+            !next.keys_of(next_user, UserRole::Read).is_superset(&self.keys_of(user, UserRole::Read))
         });
         restricted.map(|(user, _)| user.id).collect()
-    }
-
-    fn readable_prefixes<'a>(&'a self, user: &'a User) -> BTreeSet<&'a [u8]> {
-        let readable = self.grants_of(user).filter(|grant| grant.covers(UserRole::Read, &grant.prefix));
-        readable.map(|grant| &grant.prefix[..]).collect()
     }
 
     pub(crate) fn content_of<'a>(&self, data: &'a [u8]) -> EntryContent<'a> {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
 use kv_client::protocol::AuthRequest;
-use kv_client::{Credentials, HttpClient, UserRole};
+use kv_client::{Credentials, HttpClient, Scope, UserRole};
 use local_cluster::{Access, Api, LocalCluster, Write};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -193,8 +193,8 @@ impl Target {
 async fn add_user(admin: &HttpClient, user: &str, roles: &[UserRole], prefix: &str) -> Result<String, BoxError> {
     admin.change_auth(&AuthRequest::AddUser { user: user.to_owned(), password: None }, TIMEOUT).await?;
     if !roles.is_empty() {
-        let (roles, prefix) = (roles.to_vec(), prefix.to_owned().into());
-        admin.change_auth(&AuthRequest::Grant { user: user.to_owned(), roles, prefix }, TIMEOUT).await?;
+        let (roles, scope) = (roles.to_vec(), Scope::prefix(prefix.to_owned()));
+        admin.change_auth(&AuthRequest::Grant { user: user.to_owned(), roles, scope }, TIMEOUT).await?;
     }
     let create = AuthRequest::CreateToken { user: user.to_owned(), label: "default".to_owned() };
     Ok(admin.change_auth(&create, TIMEOUT).await?.token.ok_or("the node has sent no token")?.0)

@@ -28,10 +28,10 @@ async fn etcdctl_manages_the_users_of_every_api(engine: &'static str) {
 
     etcdctl("auth enable").ok();
     assert!(etcdctl("user list").stderr.contains("user name is empty"));
-    assert!(as_root("role grant-permission app read /key").stderr.contains("must cover a key prefix"));
+    as_root("role grant-permission app write key").ok();
 
     let put = |path: &str| ask(&cluster.http(1), "PUT", path, &[("Authorization", bearer.as_str())], "v").status;
-    assert_eq!([put("/v1/kv/%2Fapp%2Fk"), put("/v1/kv/other")], [200, 403]);
+    assert_eq!([put("/v1/kv/%2Fapp%2Fk"), put("/v1/kv/key"), put("/v1/kv/key2")], [200, 200, 403]);
     as_root("role delete app").ok();
     assert_eq!(put("/v1/kv/%2Fapp%2Fk"), 403);
     as_root("auth disable").ok();

@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::Data;
 use serde::{Deserialize, Serialize};
 
 use crate::credentials::Secret;
-use crate::{Grant, UserRole};
+use crate::{Grant, Scope, UserRole};
 
 /// The body of `POST /v1/auth`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,23 +40,25 @@ pub enum AuthRequest {
         /// The name of the user.
         user: String,
     },
-    /// Grants roles on a key prefix.
+    /// Grants roles on some keys.
     Grant {
         /// The name of the user.
         user: String,
         /// The roles to grant.
         roles: Vec<UserRole>,
-        /// The prefix of the keys that the roles cover. The empty prefix covers all keys.
-        prefix: Data,
+        /// The keys that the roles cover.
+        #[serde(flatten)]
+        scope: Scope,
     },
-    /// Revokes roles that were granted on exactly this prefix.
+    /// Revokes roles that were granted on exactly this scope.
     Revoke {
         /// The name of the user.
         user: String,
         /// The roles to revoke.
         roles: Vec<UserRole>,
-        /// The prefix on which the roles were granted.
-        prefix: Data,
+        /// The keys on which the roles were granted.
+        #[serde(flatten)]
+        scope: Scope,
     },
     /// Creates a token. It replaces any token of the user that has the same label.
     CreateToken {
@@ -115,7 +116,7 @@ pub struct UserReply {
     pub has_password: bool,
     /// The labels of the user's tokens.
     pub tokens: Vec<String>,
-    /// The roles that were granted directly to the user, and the key prefixes that they cover.
+    /// The roles that were granted directly to the user, and the keys that they cover.
     pub grants: Vec<Grant>,
     /// The names of the user's named roles. The user also has their grants; see [`UsersReply::named_roles`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -27,8 +27,8 @@ impl CredentialArgs {
     /// unset. The password comes from `QUORATE_PASSWORD`, or else from a prompt on the terminal.
     ///
     /// # Errors
-    /// [`CliError::Usage`] if a password is needed and standard input is not a terminal, and [`CliError::Io`] if the
-    /// prompt fails.
+    /// [`CliError::Usage`] if the name has a colon, which HTTP cannot send, or if a password is needed and standard
+    /// input is not a terminal. [`CliError::Io`] if the prompt fails.
     pub fn read(&self) -> Result<Option<Credentials>, CliError> {
         let Some(user) = self.user.as_ref().filter(|user| !user.is_empty()) else {
             return Ok(self
@@ -37,6 +37,12 @@ impl CredentialArgs {
                 .filter(|token| !token.0.is_empty())
                 .map(|token| Credentials::token(&token.0)));
         };
+        if user.contains(':') {
+            // Do not repeat the value: etcdctl takes a password after the colon.
+            let message =
+                "--user cannot contain ':'; put a password in QUORATE_PASSWORD, or use --token for such a name";
+            return Err(CliError::Usage(message.to_owned()));
+        }
         let password = match std::env::var("QUORATE_PASSWORD").ok().or_else(|| self.typed.get().cloned()) {
             Some(password) => password,
             None if io::stdin().is_terminal() => ask(&format!("Password of {user}: "))?,

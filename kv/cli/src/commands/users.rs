@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use clap::{Args, Subcommand};
 use kv_client::protocol::{AuthReply, AuthRequest, ErrorCode, UserReply};
-use kv_client::{Grant, HttpError, UserRole};
+use kv_client::{Grant, HttpError, KeyRange, Scope, ShownName, UserRole};
 
 use super::connection::Connection;
 use super::context::CommandContext;
@@ -24,7 +24,7 @@ pub struct UserArgs {
 enum UserCommand {
     /// Add a user without roles; a client certificate with this name acts as the user
     Add {
-        /// The user: a-z, 0-9 and -
+        /// The user: 1 to 255 bytes
         name: String,
         /// Ask for a password, or read it from standard input
         #[arg(long)]
@@ -43,9 +43,9 @@ enum UserCommand {
         #[arg(long)]
         remove: bool,
     },
-    /// Give a user roles on the keys with a prefix
+    /// Give a user roles on the keys with a prefix, on a single key, or on a range
     Grant(RoleArgs),
-    /// Revoke roles that were granted on a prefix
+    /// Revoke roles that were granted on exactly this prefix, key or range
     Revoke(RoleArgs),
     /// Print a new token of a user; it replaces the one with the same label
     Token {
@@ -71,6 +71,29 @@ struct RoleArgs {
     roles: String,
     /// The prefix of the keys; '' for all keys, and with admin for the cluster
     prefix: OsString,
+    /// Only the key PREFIX itself
+    #[arg(long, group = "scope")]
+    exact: bool,
+    /// The keys from PREFIX to before this key
+    #[arg(long, group = "scope", value_name = "KEY")]
+    end: Option<OsString>,
+    /// All keys from PREFIX on
+    #[arg(long, group = "scope")]
+    from_key: bool,
+}
+
+impl RoleArgs {
+    fn scope(&self) -> Scope {
+        let bytes = |text: &OsString| text.as_encoded_bytes().to_vec().into();
+        let keys = KeyRange { start: bytes(&self.prefix), end: self.end.as_ref().map(bytes) };
+        if self.exact {
+            Scope::key(keys.start)
+        } else if self.from_key || keys.end.is_some() {
+            Scope::range(keys)
+        } else {
+            Scope::prefix(keys.start)
+        }
+    }
 }
 
 #[derive(Args, Debug)]
@@ -109,11 +132,11 @@ pub async fn user(arguments: UserArgs) -> Result<(), CliError> {
         UserCommand::Passwd { name: user, remove: false } => {
             AuthRequest::SetPassword { user, password: new_password()? }
         }
-        UserCommand::Grant(RoleArgs { name: user, roles, prefix }) => {
-            AuthRequest::Grant { user, roles: parse_roles(&roles)?, prefix: prefix.into_encoded_bytes().into() }
+        UserCommand::Grant(given) => {
+            AuthRequest::Grant { roles: parse_roles(&given.roles)?, scope: given.scope(), user: given.name }
         }
-        UserCommand::Revoke(RoleArgs { name: user, roles, prefix }) => {
-            AuthRequest::Revoke { user, roles: parse_roles(&roles)?, prefix: prefix.into_encoded_bytes().into() }
+        UserCommand::Revoke(given) => {
+            AuthRequest::Revoke { roles: parse_roles(&given.roles)?, scope: given.scope(), user: given.name }
         }
         UserCommand::Token { name: user, label, revoke: false } => AuthRequest::CreateToken { user, label },
         UserCommand::Token { name: user, label, revoke: true } => AuthRequest::RevokeToken { user, label },
@@ -154,9 +177,10 @@ async fn list(context: &CommandContext) -> Result<(), CliError> {
     let rows = reply.users.iter().map(|UserReply { name, has_password, tokens, grants, named_roles }| {
         let named = named_roles.iter().map(|role| {
             let grants = reply.named_roles.get(role).map(Vec::as_slice).unwrap_or_default();
-            format!("{role} ({})", roles(grants))
+            format!("{} ({})", ShownName(role), roles(grants))
         });
         let all: Vec<String> = grants.iter().map(Grant::to_string).chain(named).collect();
+        let name = ShownName(name);
         format!("{name}\t{}\t{}\t{}", if *has_password { "yes" } else { "no" }, listed(tokens), listed(&all))
     });
     context.print(&reply, || table(std::iter::once("user\tpassword\ttokens\troles".to_owned()).chain(rows)))

@@ -139,7 +139,7 @@ mod tests {
         let certificate = transport_quic::CertificateName::client("ada", "test").ok().map(Into::into);
         let ada = Principal::new(Caller { address: [10, 0, 0, 1].into(), certificate, is_encrypted: true }, None);
         for (role, is_limited) in [(UserRole::Write, true), (UserRole::Admin, false)] {
-            let user = User { id: 1, grants: vec![Grant { role, prefix: "a/".into() }], ..User::default() };
+            let user = User { id: 1, grants: vec![Grant::on_prefix(role, "a/")], ..User::default() };
             log.change_users(&AuthChange::PutUser { name: "ada".into(), user });
             let mut line = service.auth().audit(&ada, "change the users".to_owned());
             assert_eq!(service.auth().authorize_audited(&ada, Need::User, &mut line).await, Ok(()));

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::Data;
-use kv_api::Secret;
 use kv_api::protocol::{AuthChangeReply, AuthRequest, Consistency};
+use kv_api::{NAME_BYTES_MAX, Scope, Secret, ShownName};
 use kv_machine::{AuthChange, AuthState, Grant, PasswordHash, User, UserRole};
 use tokio::time::Instant;
 
@@ -21,6 +20,38 @@ pub(super) const USERS_MAX: usize = 1024;
 /// The maximum number of grants per user, and per named role.
 pub(super) const GRANTS_MAX: usize = 32;
 const TOKENS_MAX: usize = 16;
+/// The maximum length of a granted prefix or key, and of each bound of a granted range.
+const BOUND_BYTES_MAX: usize = 255;
+
+/// The rules for new user names and passwords, which depend on the client's API.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CredentialRules {
+    /// A password needs eight characters. The name `admin` is reserved, because the client certificate with this name
+    /// would not be limited to the user's roles.
+    Strict,
+    /// Short passwords and the name `admin` are allowed, because programs that set up etcd rely on that.
+    Etcd,
+}
+
+impl CredentialRules {
+    fn check(self, request: &AuthRequest) -> Result<(), AuthError> {
+        if let AuthRequest::AddUser { password: Some(password), .. } | AuthRequest::SetPassword { password, .. } =
+            request
+        {
+            let (lengths, rule) = match self {
+                CredentialRules::Strict => (8..=256, "8 to 256 characters"),
+                CredentialRules::Etcd => (0..=256, "at most 256 characters"),
+            };
+            require(lengths.contains(&password.0.chars().count()), "password", rule)?;
+        }
+        match request {
+            AuthRequest::AddUser { user, .. } if user == ADMIN && self == CredentialRules::Strict => {
+                Err(AuthError::NameInUse { name: user.clone() })
+            }
+            _ => Ok(()),
+        }
+    }
+}
 
 impl Auth {
     /// Applies a change to the users, if the principal has the admin role for it. `timeout` does not include the time
@@ -32,16 +63,18 @@ impl Auth {
         &self,
         principal: &Principal,
         request: &AuthRequest,
+        rules: CredentialRules,
         timeout: Duration,
     ) -> Result<AuthChangeReply, Error> {
         let need = match request {
-            AuthRequest::Grant { prefix, .. } | AuthRequest::Revoke { prefix, .. } => Need::Admin(prefix),
+            AuthRequest::Grant { scope, .. } | AuthRequest::Revoke { scope, .. } => Need::Admin(Some(scope)),
             _ => Need::CLUSTER_ADMIN,
         };
         let check = |permissions: &Permissions| permissions.check(need);
         let permissions = self.permissions_for(principal, &check).await?;
         check(&permissions)?;
-        // The admin of a prefix must not use up the roles that an admin of the cluster may want to grant.
+        rules.check(request)?;
+        // The admin of a range must not use up the roles that an admin of the cluster may want to grant.
         let grants_max = if permissions.check(Need::CLUSTER_ADMIN).is_ok() { GRANTS_MAX } else { GRANTS_MAX / 2 };
         let secrets = self.new_secrets(principal, request).await?;
         // Start the timeout after hashing, which can take longer than the whole timeout on a busy machine.
@@ -100,7 +133,6 @@ impl Auth {
     async fn new_secrets(&self, principal: &Principal, request: &AuthRequest) -> Result<NewSecrets, AuthError> {
         Ok(match request {
             AuthRequest::AddUser { password: Some(password), .. } | AuthRequest::SetPassword { password, .. } => {
-                require((8..=256).contains(&password.0.chars().count()), "password", "8 to 256 characters")?;
                 let hash = self.passwords.hash(principal.address(), password.clone()).await?;
                 NewSecrets { password: Some(hash), token: None }
             }
@@ -145,16 +177,16 @@ fn change_for(
             user.password = secrets.password;
             Ok(())
         }),
-        AuthRequest::Grant { user, roles, prefix } => edit(state, user, |user| {
-            let grants = grants_of(roles, prefix)?;
+        AuthRequest::Grant { user, roles, scope } => edit(state, user, |user| {
+            let grants = grants_of(roles, scope)?;
             user.grants.retain(|grant| !grants.contains(grant));
             user.grants.extend(grants);
             check_count(user.grants.len(), grants_max, "roles of this user")
         }),
-        AuthRequest::Revoke { user, roles, prefix } => edit(state, user, |user| {
-            let grants = grants_of(roles, prefix)?;
+        AuthRequest::Revoke { user, roles, scope } => edit(state, user, |user| {
+            let grants = grants_of(roles, scope)?;
             check_not_in_named_role(state, user, &grants)?;
-            // A mistyped prefix must not look like a revocation.
+            // A mistyped key must not look like a revocation.
             if let Some(missing) = grants.iter().find(|grant| !user.grants.contains(grant)) {
                 return Err(AuthError::NotFound(format!("role {missing} of this user")));
             }
@@ -162,12 +194,12 @@ fn change_for(
             Ok(())
         }),
         AuthRequest::CreateToken { user, label } => edit(state, user, |user| {
-            check_name("label", label)?;
+            check_label(label)?;
             user.tokens.extend(secrets.token.as_ref().map(|token| (label.clone(), token_hash(token))));
             check_count(user.tokens.len(), TOKENS_MAX, "tokens of this user")
         }),
         AuthRequest::RevokeToken { user, label } => edit(state, user, |user| {
-            check_name("label", label)?;
+            check_label(label)?;
             user.tokens
                 .remove(label)
                 .map(drop)
@@ -179,7 +211,7 @@ fn change_for(
 fn add_user(state: &AuthState, name: &str, password: Option<PasswordHash>) -> Result<AuthChange, AuthError> {
     check_name("user name", name)?;
     let name = name.to_owned();
-    if name == ADMIN || state.users.contains_key(&name) {
+    if state.users.contains_key(&name) {
         return Err(AuthError::NameInUse { name });
     }
     check_count(state.users.len() + 1, USERS_MAX, "users")?;
@@ -187,8 +219,7 @@ fn add_user(state: &AuthState, name: &str, password: Option<PasswordHash>) -> Re
 }
 
 pub(super) fn find<'a>(state: &'a AuthState, name: &str) -> Result<&'a User, AuthError> {
-    check_name("user name", name)?;
-    state.users.get(name).map(Arc::as_ref).ok_or_else(|| AuthError::UserNotFound(name.to_owned()))
+    state.users.get(name).map(Arc::as_ref).ok_or_else(|| AuthError::UserNotFound(ShownName(name).to_string()))
 }
 
 fn edit(
@@ -201,20 +232,29 @@ fn edit(
     Ok(AuthChange::PutUser { name: name.to_owned(), user })
 }
 
-pub(super) fn grants_of(roles: &[UserRole], prefix: &Data) -> Result<Vec<Grant>, AuthError> {
+pub(super) fn grants_of(roles: &[UserRole], scope: &Scope) -> Result<Vec<Grant>, AuthError> {
     require((1..=3).contains(&roles.len()), "roles", "one to three of read, write and admin")?;
-    require(prefix.len() <= 255, "prefix", "at most 255 bytes")?;
+    let keys = scope.keys();
+    let end = keys.end.as_deref().filter(|_| !scope.is_single_key()).unwrap_or_default();
+    require(keys.start.len().max(end.len()) <= BOUND_BYTES_MAX, "prefix, key or range", "at most 255 bytes for a key")?;
+    // Only the empty key, which cannot exist, is below a zero byte.
+    let has_key = !keys.is_empty() && keys.end.as_deref() != Some(&[0]);
+    require(has_key, "key or range", "a key that is not empty, or a range whose end is above its start")?;
     let distinct = [UserRole::Read, UserRole::Write, UserRole::Admin].into_iter().filter(|role| roles.contains(role));
-    Ok(distinct.map(|role| Grant { role, prefix: prefix.clone() }).collect())
+    Ok(distinct.map(|role| Grant { role, scope: scope.clone() }).collect())
 }
 
-/// Validates a user name, a role name or a token label. Every name that a client certificate can have is valid.
+/// Validates the name of a new user or named role.
 pub(super) fn check_name(what: &'static str, name: &str) -> Result<(), AuthError> {
-    let has_valid_bytes = name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
-    require(has_valid_bytes && (1..=56).contains(&name.len()), what, "1 to 56 of a-z, 0-9 and -")
+    require((1..=NAME_BYTES_MAX).contains(&name.len()), what, "1 to 255 bytes")
 }
 
-fn require(is_valid: bool, what: &'static str, rule: &'static str) -> Result<(), AuthError> {
+fn check_label(label: &str) -> Result<(), AuthError> {
+    let has_valid_bytes = label.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
+    require(has_valid_bytes && (1..=56).contains(&label.len()), "label", "1 to 56 of a-z, 0-9 and -")
+}
+
+pub(super) fn require(is_valid: bool, what: &'static str, rule: &'static str) -> Result<(), AuthError> {
     if is_valid { Ok(()) } else { Err(AuthError::Invalid { what, rule }) }
 }
 
@@ -222,12 +262,17 @@ pub(super) fn check_count(count: usize, max: usize, what: &'static str) -> Resul
     if count <= max { Ok(()) } else { Err(AuthError::TooMany { what, max }) }
 }
 
-/// Checks that none of the user's named roles covers a grant that is to be revoked. The revocation would otherwise
+/// Checks that the user's named roles do not cover a grant that is to be revoked. The revocation would otherwise
 /// succeed without taking the right away.
 fn check_not_in_named_role(state: &AuthState, user: &User, revoked: &[Grant]) -> Result<(), AuthError> {
-    for role in state.roles_of(user) {
-        let held = state.grants_of_role(role);
-        if let Some(grant) = revoked.iter().find(|grant| held.iter().any(|own| own.covers(grant.role, &grant.prefix))) {
+    let held = || state.roles_of(user).flat_map(|role| state.grants_of_role(role));
+    for grant in revoked {
+        let keys = grant.scope.keys();
+        let is_kept = Grant::keys_with(grant.role, held()).covers_range(keys);
+        let has_start = |role: &&String| {
+            Grant::keys_with(grant.role, state.grants_of_role(role)).covers(&keys.start, Some(&keys.start))
+        };
+        if is_kept && let Some(role) = state.roles_of(user).find(has_start) {
             return Err(RoleError::StillGranted { grant: grant.clone(), role: role.clone() }.into());
         }
     }

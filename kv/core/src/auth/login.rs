@@ -14,7 +14,7 @@ use kv_machine::PasswordHash;
 use ring::digest::{Context, Digest, SHA256};
 use transport_quic::{NodeSignature, NodeTls, TransportError};
 
-use super::{AuditLine, Auth, Caller, Principal};
+use super::{AuditLine, Auth, Caller, Principal, token_name};
 use crate::certificates::Certificates;
 use crate::error::AuthError;
 
@@ -75,7 +75,7 @@ pub(super) fn fingerprint(stored: &PasswordHash) -> Digest {
 }
 
 fn issue(tls: &NodeTls, user: &str, stored: &PasswordHash) -> Result<Secret, TransportError> {
-    let claim = format!("{user}.{}", BASE64.encode(fingerprint(stored)));
+    let claim = format!("{}.{}", token_name::encode(user), BASE64.encode(fingerprint(stored)));
     let NodeSignature { bytes, chain } = tls.sign(claim.as_bytes())?;
     let parts: Vec<String> = [bytes].into_iter().chain(chain).map(|part| BASE64.encode(part)).collect();
     Ok(Secret(format!("{claim}:{}", parts.join("."))))

@@ -10,16 +10,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use consensus_api::Data;
 use kv_api::protocol::Consistency;
-use kv_machine::{AuthChange, AuthState, Grant, KeyRange, ROOT_ROLE, User, UserRole};
+use kv_machine::{AuthChange, AuthState, Grant, ROOT_ROLE, Scope, User, UserRole};
 
-use super::changes::{GRANTS_MAX, ROOT_USER, check_count, check_name, find, grants_of};
+use super::changes::{GRANTS_MAX, ROOT_USER, check_count, check_name, find, grants_of, require};
 use super::permissions::is_cluster_admin;
 use super::{Auth, Need, Permissions, Principal};
 use crate::error::{AuthError, Error, RoleError};
 
-/// With a user's name, this forms the role that shows the user's direct grants. No stored role has a colon in its name.
+/// With a user's name, this forms the role that shows the user's direct grants. No stored role begins with it.
 const DIRECT_ROLE_PREFIX: &str = "user:";
 const ROLES_MAX: usize = 1024;
 /// The maximum number of named roles per user, which bounds the work of each permission check.
@@ -41,21 +40,21 @@ pub enum RoleRequest {
         /// The name of the role.
         role: String,
     },
-    /// Replaces the grants of a role on one prefix.
+    /// Replaces the grants of a role on exactly one scope.
     SetPermission {
         /// The name of the role.
         role: String,
-        /// The keys, which must be exactly the keys with some prefix.
-        keys: KeyRange,
+        /// The keys of the permission.
+        scope: Scope,
         /// What the role's users may do with the keys.
         access: Vec<UserRole>,
     },
-    /// Removes the grants of a role on one prefix.
+    /// Removes the grants of a role on exactly one scope.
     RemovePermission {
         /// The name of the role.
         role: String,
         /// The keys that the permission was set for.
-        keys: KeyRange,
+        scope: Scope,
     },
     /// Gives a role to a user.
     Grant {
@@ -181,7 +180,7 @@ impl Permissions {
 }
 
 fn is_root(grant: &Grant) -> bool {
-    grant.covers(UserRole::Admin, b"")
+    *grant == Grant::CLUSTER_ADMIN
 }
 
 fn shown_roles(state: &AuthState, name: &str, user: &User) -> BTreeSet<String> {
@@ -202,21 +201,21 @@ fn change_for(request: &RoleRequest, state: &AuthState) -> Result<AuthChange, Au
         RoleRequest::Remove { role } => {
             stored_grants(state, role).map(|_| AuthChange::RemoveRole { name: role.clone() })
         }
-        RoleRequest::SetPermission { role, keys, access } => {
+        RoleRequest::SetPermission { role, scope, access } => {
             let mut grants = stored_grants(state, role)?;
-            let prefix = prefix_of(keys)?;
-            grants.retain(|grant| grant.prefix != prefix);
-            grants.extend(grants_of(access, &prefix)?);
+            // A replaced permission keeps its position, which orders the permissions that have the same start.
+            let at = grants.iter().position(|grant| grant.scope == *scope).unwrap_or(grants.len());
+            grants.retain(|grant| grant.scope != *scope);
+            grants.splice(at..at, grants_of(access, scope)?);
             check_count(grants.len(), GRANTS_MAX, "read and write permissions of this role")?;
             Ok(AuthChange::PutRole { name: role.clone(), grants })
         }
-        RoleRequest::RemovePermission { role, keys } => {
+        RoleRequest::RemovePermission { role, scope } => {
             let mut grants = stored_grants(state, role)?;
-            let prefix = prefix_of(keys)?;
-            if !grants.iter().any(|grant| grant.prefix == prefix) {
-                return Err(RoleError::PrefixNotGranted.into());
+            if !grants.iter().any(|grant| grant.scope == *scope) {
+                return Err(RoleError::PermissionNotGranted.into());
             }
-            grants.retain(|grant| grant.prefix != prefix);
+            grants.retain(|grant| grant.scope != *scope);
             Ok(AuthChange::PutRole { name: role.clone(), grants })
         }
         RoleRequest::Grant { user, role } => grant_role(state, user, role),
@@ -236,6 +235,7 @@ fn enable(state: &AuthState) -> Result<AuthChange, AuthError> {
 
 fn add_role(state: &AuthState, role: &str) -> Result<AuthChange, AuthError> {
     check_name("role name", role)?;
+    require(!role.starts_with(DIRECT_ROLE_PREFIX), "role name", "a name that does not begin with 'user:'")?;
     if state.named_roles.contains_key(role) {
         return Err(RoleError::Exists.into());
     }
@@ -270,9 +270,4 @@ fn revoke_role(state: &AuthState, name: &str, role: &str) -> Result<AuthChange, 
 
 fn stored_grants(state: &AuthState, role: &str) -> Result<Vec<Grant>, AuthError> {
     state.named_roles.get(role).map(|grants| grants.to_vec()).ok_or(AuthError::Role(RoleError::NotFound))
-}
-
-/// Returns the prefix whose keys are exactly the keys of the range.
-fn prefix_of(keys: &KeyRange) -> Result<Data, RoleError> {
-    if KeyRange::prefix(keys.start.clone()) == *keys { Ok(keys.start.clone()) } else { Err(RoleError::NotAPrefix) }
 }

@@ -1,11 +1,14 @@
 //! The rules: which role each request needs.
 
+use std::cell::OnceCell;
 use std::sync::Arc;
 
 use kv_api::SessionOwner;
 use kv_machine::UserRole::{Admin, Read, Write};
 use kv_machine::mvcc::{self, LeaseCommand, Op};
-use kv_machine::{AuthState, Command, Expect, Grant, KeyRange, Operation, Request, SessionId, User, UserRole};
+use kv_machine::{
+    AuthState, Command, Expect, Grant, KeyRange, KeySet, Operation, Request, Scope, SessionId, User, UserRole,
+};
 
 use super::principal::{Principal, Subject};
 use crate::error::AuthError;
@@ -29,13 +32,13 @@ pub enum Need<'a> {
     Op(&'a Op),
     /// A write through etcd's API. The state machine checks the permission to use its leases.
     Mvcc(&'a mvcc::Command),
-    /// Administration of the keys with this prefix.
-    Admin(&'a [u8]),
+    /// Administration of these keys, or with `None` of the cluster.
+    Admin(Option<&'a Scope>),
 }
 
 impl Need<'_> {
     /// Administration of the whole cluster, which needs the admin role on the empty prefix.
-    pub const CLUSTER_ADMIN: Need<'static> = Need::Admin(b"");
+    pub const CLUSTER_ADMIN: Need<'static> = Need::Admin(None);
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,7 +94,7 @@ impl Permissions {
         }
     }
 
-    /// Returns whether the principal may administer the cluster or at least one prefix.
+    /// Returns whether the principal may administer the cluster or at least one key.
     pub(super) fn has_admin_role(&self) -> bool {
         self.check(Need::CLUSTER_ADMIN).is_ok() || self.grants().iter().any(|grant| grant.role == Admin)
     }
@@ -116,7 +119,7 @@ impl Permissions {
     /// Returns the roles that apply while authentication is enabled.
     pub fn grants(&self) -> Vec<Grant> {
         match &self.subject {
-            Ok(Subject::BuiltInAdmin) => vec![Grant { role: Admin, prefix: Default::default() }],
+            Ok(Subject::BuiltInAdmin) => vec![Grant::CLUSTER_ADMIN],
             Ok(Subject::User(user)) => self.state.grants_of(user).cloned().collect(),
             Err(_) => Vec::new(),
         }
@@ -154,20 +157,31 @@ impl Permissions {
 struct Rights<'a> {
     state: &'a AuthState,
     record: &'a User,
+    // A transaction may have many ranges, so each union is computed only once.
+    readable: OnceCell<KeySet<'a>>,
+    writable: OnceCell<KeySet<'a>>,
 }
 
 impl<'a> Rights<'a> {
     fn new(state: &'a AuthState, record: &'a User) -> Rights<'a> {
-        Rights { state, record }
+        Rights { state, record, readable: OnceCell::new(), writable: OnceCell::new() }
     }
 
     fn grants(&self) -> impl Iterator<Item = &'a Grant> {
         self.state.grants_of(self.record)
     }
+
+    fn readable(&self) -> &KeySet<'a> {
+        self.readable.get_or_init(|| self.state.keys_of(self.record, Read))
+    }
+
+    fn writable(&self) -> &KeySet<'a> {
+        self.writable.get_or_init(|| self.state.keys_of(self.record, Write))
+    }
 }
 
 pub(super) fn is_cluster_admin(state: &AuthState, user: &User) -> bool {
-    state.grants_of(user).any(|grant| grant.covers(Admin, b""))
+    state.grants_of(user).any(|grant| *grant == Grant::CLUSTER_ADMIN)
 }
 
 fn check_user(user: &Rights<'_>, need: Need<'_>) -> Result<(), AuthError> {
@@ -180,8 +194,8 @@ fn check_user(user: &Rights<'_>, need: Need<'_>) -> Result<(), AuthError> {
             LeaseCommand::Grant { .. } | LeaseCommand::Renew { .. } | LeaseCommand::Revoke { .. },
         )) => check_any_write(user),
         // A compaction removes history for all users. Only nodes send the remaining commands.
-        Need::Mvcc(_) => check_key(user, Admin, b""),
-        Need::Admin(prefix) => check_key(user, Admin, prefix),
+        Need::Mvcc(_) => check_admin(user, &Scope::ALL),
+        Need::Admin(scope) => check_admin(user, scope.unwrap_or(&Scope::ALL)),
         Need::Write(Request { session, command }) => {
             check_command(user, command)?;
             session.map_or(Ok(()), |tag| check_session(user, tag.session))
@@ -204,7 +218,7 @@ fn check_command(user: &Rights<'_>, command: &Command) -> Result<(), AuthError> 
             txn.compare.iter().try_for_each(|compare| check_key(user, Read, &compare.key))?;
             txn.then.iter().chain(&txn.otherwise).try_for_each(|operation| check_operation(user, operation))
         }
-        Command::Mvcc(_) => Err(AuthError::MissingRole(Grant { role: Admin, prefix: Default::default() })),
+        Command::Mvcc(_) => Err(AuthError::MissingRole(Grant::CLUSTER_ADMIN)),
         Command::OpenSession { .. } => Ok(()),
         Command::KeepAlive { session, .. } | Command::CloseSession { session } => check_session(user, *session),
     }
@@ -230,8 +244,7 @@ fn check_op(user: &Rights<'_>, op: &Op) -> Result<(), AuthError> {
             if put.returns_previous { check_key(user, Read, &put.key) } else { Ok(()) }
         }
         Op::DeleteRange(delete) => {
-            let KeyRange { start, end } = &delete.keys;
-            if !user.grants().any(|grant| grant.covers_range(Write, start, end.as_deref())) {
+            if !user.writable().covers_range(&delete.keys) {
                 return Err(AuthError::RangeNotWritable);
             }
             if delete.returns_previous { check_read(&delete.keys) } else { Ok(()) }
@@ -247,17 +260,25 @@ fn check_key(user: &Rights<'_>, role: UserRole, key: &[u8]) -> Result<(), AuthEr
     if user.grants().any(|grant| grant.covers(role, key)) {
         return Ok(());
     }
-    Err(AuthError::MissingRole(Grant { role, prefix: key[..key.len().min(QUOTED_BYTES_MAX)].to_vec().into() }))
+    Err(AuthError::MissingRole(Grant::on_prefix(role, key[..key.len().min(QUOTED_BYTES_MAX)].to_vec())))
+}
+
+fn check_admin(user: &Rights<'_>, scope: &Scope) -> Result<(), AuthError> {
+    let is_admin = if *scope == Scope::ALL {
+        is_cluster_admin(user.state, user.record)
+    } else {
+        user.state.keys_of(user.record, Admin).covers_range(scope.keys())
+    };
+    if is_admin { Ok(()) } else { Err(AuthError::MissingRole(Grant { role: Admin, scope: scope.clone() })) }
 }
 
 fn check_range(user: &Rights<'_>, start: &[u8], end: Option<&[u8]>) -> Result<(), AuthError> {
-    let is_covered = user.grants().any(|grant| grant.covers_range(Read, start, end));
-    if is_covered { Ok(()) } else { Err(AuthError::RangeNotReadable) }
+    if user.readable().covers(start, end) { Ok(()) } else { Err(AuthError::RangeNotReadable) }
 }
 
 /// Checks that the user may write some key. Otherwise a user who may only read could use up all leases.
 fn check_any_write(user: &Rights<'_>) -> Result<(), AuthError> {
-    let may_write = user.grants().any(|grant| grant.covers(Write, &grant.prefix));
+    let may_write = user.grants().any(|grant| grant.gives(Write));
     if may_write { Ok(()) } else { Err(AuthError::RangeNotWritable) }
 }
 

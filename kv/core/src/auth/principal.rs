@@ -4,18 +4,19 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use consensus_api::NodeId;
-use kv_api::{Credentials, Secret};
+use kv_api::{Credentials, Secret, ShownName};
 use kv_machine::{AuthState, PasswordHash, User};
 use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use transport_quic::{CertificateHolder, CertificateRole};
 
 use super::login;
+use super::token_name::{self, user_in};
 use crate::auth::Caller;
 use crate::certificates::Certificates;
 use crate::error::AuthError;
 
-/// A client certificate with this name has the admin role. No user can have this name.
+/// A client certificate with this name has the admin role, whatever the roles of a user with this name are.
 pub const ADMIN: &str = "admin";
 
 /// A client and its credentials. The credentials are checked again for each decision, so a revocation also applies to
@@ -79,8 +80,7 @@ impl Principal {
         self.caller.certificate.is_some()
     }
 
-    /// Returns the user that the certificate names. A common name never gives the built-in admin role, because no user can
-    /// have that name.
+    /// Returns the user that the certificate names. A common name never gives the built-in admin role.
     fn certified_user(&self) -> Option<&String> {
         match (self.certified_role(), &self.caller.certificate) {
             (Some(CertificateRole::Client(name)), _) | (_, Some(CertificateHolder::Other(Some(name)))) => Some(name),
@@ -129,12 +129,12 @@ impl Principal {
             }
             (Some(Credentials::Token(token)), _) if self.fingerprint.is_some() => {
                 let is_signed = |stored| self.fingerprint.as_deref() == Some(login::fingerprint(&stored).as_ref());
-                state.users.get(user_in(token)).filter(|user| user.password.is_some_and(is_signed))
+                state.users.get(&*user_in(token)).filter(|user| user.password.is_some_and(is_signed))
             }
             (Some(Credentials::Token(token)), _) => {
                 // The timing of the comparison only leaks information about hashes, which do not reveal a token.
                 let hash = token_hash(token);
-                state.users.get(user_in(token)).filter(|user| user.tokens.values().any(|known| *known == hash))
+                state.users.get(&*user_in(token)).filter(|user| user.tokens.values().any(|known| *known == hash))
             }
             (None, Some(name)) => {
                 Some(state.users.get(name).ok_or_else(|| AuthError::UnknownCertificate { name: name.clone() })?)
@@ -148,27 +148,24 @@ impl Principal {
     /// that was typed in the wrong field.
     pub fn describe(&self, state: &AuthState) -> String {
         let (kind, name) = match (&self.credentials, self.certified_role()) {
-            (Some(Credentials::Password { user, .. }), _) => ("password", user.as_str()),
+            (Some(Credentials::Password { user, .. }), _) => ("password", user.into()),
             (Some(Credentials::Token(token)), _) => ("token", user_in(token)),
             (None, Some(CertificateRole::Client(name))) => return format!("certificate:{name}"),
             (None, Some(CertificateRole::Node(node))) => return format!("node:{node}"),
             (None, None) => match &self.caller.certificate {
                 Some(CertificateHolder::Host(host)) => return format!("node:{host}"),
-                Some(CertificateHolder::Other(Some(name))) => ("common-name", name.as_str()),
+                Some(CertificateHolder::Other(Some(name))) => ("common-name", name.into()),
                 _ => return "anonymous".to_owned(),
             },
         };
-        format!("{kind}:{}", if state.users.contains_key(name) { name } else { "?" })
+        if state.users.contains_key(&*name) { format!("{kind}:{}", ShownName(&name)) } else { format!("{kind}:?") }
     }
 }
 
 /// Creates a token from the user's name, a dot, and 256 bits from a cryptographic generator.
 pub(super) fn new_token(user: &str) -> Secret {
+    let user = token_name::encode(user);
     Secret(format!("{user}.{:032x}{:032x}", rand::random::<u128>(), rand::random::<u128>()))
-}
-
-fn user_in(token: &Secret) -> &str {
-    token.0.split_once('.').map_or("", |(user, _)| user)
 }
 
 /// Hashes a token. A token is too long to guess, so its hash needs neither salt nor iterations.

@@ -1,8 +1,8 @@
 //! The errors of authentication and authorization.
 
 use consensus_api::NodeId;
-use kv_api::Grant;
 use kv_api::protocol::ErrorCode;
+use kv_api::{Grant, ShownName};
 
 /// The reason why a request was denied or a change of the users was rejected. The request had no effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -19,7 +19,11 @@ pub enum AuthError {
     #[error("the user, password or token is wrong; correct it, or ask an admin for a new one")]
     WrongCredentials,
     /// The client certificate is valid, but no user has its name.
-    #[error("the certificate of '{name}' belongs to no user; ask an admin for 'kv-service user add {name}'")]
+    #[error(
+        "the certificate of '{}' belongs to no user; ask an admin for 'kv-service user add {}'",
+        name.escape_debug(),
+        ShownName(name)
+    )]
     UnknownCertificate {
         /// The client name in the certificate.
         name: String,
@@ -30,14 +34,18 @@ pub enum AuthError {
         /// The node in the certificate.
         node: NodeId,
     },
-    /// The user lacks this role. The prefix holds at most the first 128 bytes of the key.
+    /// The user lacks this role. For a read or write, the scope is a prefix with at most the first 128 bytes of the key.
     #[error("permission denied: this needs the role {0}; ask an admin for 'kv-service user grant'")]
     MissingRole(Grant),
-    /// None of the user's read grants covers the whole range.
-    #[error("permission denied: the range is not within one prefix that the user may read; name such a prefix")]
+    /// The user's read grants together do not cover the whole range.
+    #[error(
+        "permission denied: the user may not read the whole range; name a range within the roles in 'kv-service auth status'"
+    )]
     RangeNotReadable,
-    /// None of the user's write grants covers the whole range, or the user of a lease may write no key.
-    #[error("permission denied: the range is not within one prefix that the user may write; name such a prefix")]
+    /// The user's write grants together do not cover the whole range, or the user of a lease may write no key.
+    #[error(
+        "permission denied: the user may not write the whole range; name a range within the roles in 'kv-service auth status'"
+    )]
     RangeNotWritable,
     /// The session belongs to another user.
     #[error("permission denied: the session belongs to another user; ask an admin to end it")]
@@ -64,8 +72,8 @@ pub enum AuthError {
         /// A description of the valid values.
         rule: &'static str,
     },
-    /// No user has this name.
-    #[error("there is no user '{0}'; see 'kv-service user list'")]
+    /// No user has this name, which is given as [`ShownName`] shows it.
+    #[error("there is no user {0}; see 'kv-service user list'")]
     UserNotFound(String),
     /// A rule about named roles rejects the request.
     #[error(transparent)]
@@ -74,7 +82,7 @@ pub enum AuthError {
     #[error("there is no {0}; see 'kv-service user list'")]
     NotFound(String),
     /// The user name is taken or reserved.
-    #[error("the name '{name}' is in use; choose another one")]
+    #[error("the name '{}' is in use; choose another one", name.escape_debug())]
     NameInUse {
         /// The requested name.
         name: String,
@@ -113,24 +121,19 @@ pub enum RoleError {
     /// The user does not have the named role.
     #[error("the user does not have this named role; see 'kv-service user list'")]
     NotGranted,
-    /// The named role has no grant on the prefix.
-    #[error("the named role has no permission on this prefix; see 'kv-service user list'")]
-    PrefixNotGranted,
-    /// The range is a single key, or an interval that differs from every prefix.
-    #[error(
-        "a permission must cover a key prefix, not a single key or another range; use etcdctl's --prefix, or set \
-         range_end to the end of the prefix"
-    )]
-    NotAPrefix,
+    /// The named role has no grant on exactly this scope.
+    #[error("the named role has no permission on exactly these keys; see 'kv-service user list'")]
+    PermissionNotGranted,
     /// A revocation would leave the user with the same right through a named role.
     #[error(
-        "the user has {grant} through the named role '{role}', so nothing was revoked; first run 'etcdctl user \
-         revoke-role' or 'etcdctl role revoke-permission'"
+        "the user has {grant} through the named role '{}', so nothing was revoked; first run 'etcdctl user \
+         revoke-role' or 'etcdctl role revoke-permission'",
+        role.escape_debug()
     )]
     StillGranted {
         /// The grant that the request revokes.
         grant: Grant,
-        /// The name of the role that covers the grant.
+        /// The name of a role that covers the grant, alone or together with other named roles.
         role: String,
     },
     /// Authentication cannot be enabled, because no user is named `root`.

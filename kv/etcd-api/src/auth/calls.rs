@@ -1,7 +1,7 @@
 //! Passes the calls about users and roles to the key-value service, and converts its errors to those of etcd.
 
 use kv_api::protocol::AuthRequest;
-use kv_core::auth::{ADMIN, Permissions, RoleRequest};
+use kv_core::auth::{CredentialRules, Permissions, RoleRequest};
 use kv_core::{AuthError, RoleError};
 
 use crate::error::AdminError;
@@ -18,7 +18,12 @@ pub(super) async fn change_users(
     let service = &client.store.service;
     let work = async move {
         let (request, timeout) = (request?, service.settings().request_timeout);
-        service.auth().change(&client.principal, &request, timeout).await.map(drop).map_err(error_of)
+        service
+            .auth()
+            .change(&client.principal, &request, CredentialRules::Etcd, timeout)
+            .await
+            .map(drop)
+            .map_err(error_of)
     };
     client.administer(action, work).await
 }
@@ -55,12 +60,11 @@ fn error_of(error: kv_core::Error) -> AdminError {
     };
     let text = match &error {
         AuthError::UserNotFound(_) => "etcdserver: user name not found",
-        // The reserved name keeps its own message, because etcd's text would claim that such a user exists.
-        AuthError::NameInUse { name } if name != ADMIN => "etcdserver: user name already exists",
+        AuthError::NameInUse { .. } => "etcdserver: user name already exists",
         AuthError::Role(RoleError::NotFound) => "etcdserver: role name not found",
         AuthError::Role(RoleError::Exists) => "etcdserver: role name already exists",
         AuthError::Role(RoleError::NotGranted) => "etcdserver: role is not granted to the user",
-        AuthError::Role(RoleError::PrefixNotGranted) => "etcdserver: permission is not granted to the role",
+        AuthError::Role(RoleError::PermissionNotGranted) => "etcdserver: permission is not granted to the role",
         AuthError::Role(RoleError::NoRootUser) => "etcdserver: root user does not exist",
         AuthError::Role(RoleError::RootIsNotAdmin) => "etcdserver: root user does not have root role",
         AuthError::LocksOutCaller => "this would lock you out; give root a password, or use an admin's certificate",

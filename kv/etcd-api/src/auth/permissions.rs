@@ -1,11 +1,9 @@
-//! Converts between etcd's permissions on ranges and the grants on prefixes.
-
-use std::collections::BTreeMap;
+//! Converts between etcd's permissions and grants.
 
 use bytes::Bytes;
 use etcd_proto::Permission;
 use etcd_proto::permission::Type;
-use kv_api::{Grant, KeyRange, UserRole};
+use kv_api::{Grant, Scope, UserRole};
 use kv_core::auth::RoleRequest;
 
 use super::calls::INVALID_MANAGEMENT;
@@ -14,12 +12,17 @@ use crate::convert::{enum_value, key_range};
 
 /// As a key, this is the lowest key. As the end of a range, it means that the range has no end.
 const ZERO: &[u8] = &[0];
-/// The maximum number of bytes of a key in an audit line. No valid prefix is longer.
+/// The maximum number of bytes of a key in an audit line. No granted key is longer.
 const QUOTED_BYTES_MAX: usize = 255;
 
 /// Converts the range of a permission. etcd has no empty key, so its range of all keys begins at the lowest key.
-pub(super) fn keys(key: Bytes, range_end: Bytes) -> KeyRange {
-    if &key[..] == ZERO && &range_end[..] == ZERO { KeyRange::default() } else { key_range(key, range_end) }
+pub(super) fn scope(key: Bytes, range_end: Bytes) -> Scope {
+    match (&key[..], &range_end[..]) {
+        (ZERO, ZERO) => Scope::ALL,
+        // No permission is granted on the empty key, so a revocation that names this key matches none.
+        ([], _) | (_, []) => Scope::key(key),
+        _ => Scope::range(key_range(key, range_end)),
+    }
 }
 
 /// Converts the request to grant a permission to a role.
@@ -36,30 +39,35 @@ pub(super) fn grant(role: String, permission: Option<Permission>) -> Result<Role
     if key.is_empty() || (has_end && range_end <= key) {
         return Err(Error::Invalid(INVALID_MANAGEMENT.to_owned()));
     }
-    Ok(RoleRequest::SetPermission { role, keys: keys(key, range_end), access })
+    Ok(RoleRequest::SetPermission { role, scope: scope(key, range_end), access })
 }
 
-/// Returns one permission for each prefix of the grants, in order. The role `admin` appears as `READWRITE`.
+/// Returns one permission for each scope of the grants, sorted by key and then by age. The role `admin` appears as
+/// `READWRITE`.
 pub(super) fn of_grants(grants: &[Grant]) -> Vec<Permission> {
-    let mut types: BTreeMap<Bytes, Type> = BTreeMap::new();
+    let mut types: Vec<(&Scope, Type)> = Vec::new();
     for grant in grants {
         let granted = match grant.role {
             UserRole::Read => Type::Read,
             UserRole::Write => Type::Write,
             UserRole::Admin => Type::Readwrite,
         };
-        let merged = types.entry(grant.prefix.0.clone()).or_insert(granted);
-        if *merged != granted {
-            *merged = Type::Readwrite;
+        match types.iter_mut().find(|(scope, _)| **scope == grant.scope) {
+            Some((_, merged)) if *merged != granted => *merged = Type::Readwrite,
+            Some(_) => {}
+            None => types.push((&grant.scope, granted)),
         }
     }
-    types.into_iter().map(|(prefix, granted)| on_prefix(prefix, granted)).collect()
+    let mut permissions: Vec<_> = types.into_iter().map(|(scope, granted)| on_scope(scope, granted)).collect();
+    permissions.sort_by(|left, right| left.key.cmp(&right.key));
+    permissions
 }
 
-fn on_prefix(prefix: Bytes, granted: Type) -> Permission {
-    let range_end = KeyRange::prefix(prefix.clone()).end.map_or(Bytes::from_static(ZERO), |end| end.0);
-    let key = if prefix.is_empty() { Bytes::from_static(ZERO) } else { prefix };
-    Permission { perm_type: granted.into(), key, range_end }
+fn on_scope(scope: &Scope, granted: Type) -> Permission {
+    let keys = scope.keys().clone();
+    let key = if keys.start.is_empty() { Bytes::from_static(ZERO) } else { keys.start.0 };
+    let end = keys.end.map_or(Bytes::from_static(ZERO), |end| end.0);
+    Permission { perm_type: granted.into(), key, range_end: if scope.is_single_key() { Bytes::new() } else { end } }
 }
 
 /// Describes a permission for the audit log.

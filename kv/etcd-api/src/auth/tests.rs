@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_proto::permission::Type;
-use kv_api::UserRole;
-use kv_core::RoleError;
-use kv_core::auth::{Caller, Principal};
+use kv_api::{KeyRange, Scope, UserRole};
+use kv_core::auth::{Caller, CredentialRules, Principal};
 use tonic::Code;
 use transport_quic::CertificateName;
 
@@ -104,7 +103,7 @@ impl AuthFixture {
 
     async fn change_natively(&self, request: AuthRequest) -> Result<(), kv_core::Error> {
         let (auth, root) = (self.test.store.service.auth(), self.client("root"));
-        auth.change(&root.principal, &request, Duration::from_secs(5)).await.map(drop)
+        auth.change(&root.principal, &request, CredentialRules::Strict, Duration::from_secs(5)).await.map(drop)
     }
 
     /// Returns whether the user may read the key, and whether it may write the key, over HTTP and QUIC.
@@ -138,20 +137,86 @@ async fn a_change_of_a_role_gives_all_its_users_exactly_its_rights_in_one_entry(
 }
 
 #[tokio::test]
-async fn only_a_range_that_is_a_prefix_can_be_granted() {
+async fn permissions_are_returned_as_given_in_the_order_of_their_keys_and_revoked_exactly() {
     let node = AuthFixture::enabled().await;
     let read = |key: &'static [u8], range_end: &'static [u8]| permission(Type::Read, key, range_end);
-    for other in [read(b"a", b""), read(b"a", b"c"), read(b"a", b"\0"), read(b"a/", b"b")] {
-        let expected = (Code::InvalidArgument, RoleError::NotAPrefix.to_string());
-        assert_eq!(failure(node.permit("root", other).await), expected);
+    let mut given = vec![read(b"m", b"z"), read(b"m", b""), read(b"m", b"m\0"), read(b"m", b"n"), read(b"\xff", b"\0")];
+    given.extend([read(b"c", b"\0"), read(b"\0", b"\0"), read(b"\0", b""), read(b"\0", b"\x01")]);
+    for permission in given.clone() {
+        node.permit("root", permission).await.unwrap();
     }
-    assert_eq!(node.rights("ada", "a").await, (false, false));
-    let prefixes = [read(b"\0", b"\0"), read(b"a\xff", b"b"), read(b"\xff", b"\0")];
-    for prefix in prefixes.clone() {
-        node.permit("root", prefix).await.unwrap();
+    given[1] = permission(Type::Readwrite, b"m", b"");
+    node.permit("root", given[1].clone()).await.unwrap();
+    given.sort_by_key(|permission| permission.key.clone());
+
+    let revoke = async |pb::Permission { key, range_end, .. }| {
+        let message = pb::AuthRoleRevokePermissionRequest { role: "app".into(), key, range_end };
+        node.service.role_revoke_permission(node.request("root", message)).await
+    };
+    for other in [read(b"m", b"y"), read(b"", b"\0"), read(b"c", b""), read(b"b", b"a")] {
+        assert_eq!(failure(revoke(other).await), precondition("permission is not granted to the role"));
     }
-    assert_eq!(node.permissions("root", "app").await.unwrap(), prefixes);
-    assert_eq!(node.rights("ada", "z").await, (true, false));
+    while !given.is_empty() {
+        assert_eq!(node.permissions("root", "app").await.unwrap(), given);
+        revoke(given.remove(given.len() / 2)).await.unwrap();
+    }
+    assert_eq!(node.rights("ada", "m").await, (false, false));
+}
+
+#[tokio::test]
+async fn a_range_is_allowed_if_the_roles_of_the_user_cover_it_together() {
+    use kv_api::mvcc::{DeleteRange, Op};
+
+    let node = AuthFixture::enabled().await;
+    node.permit("root", permission(Type::Readwrite, b"b", b"d")).await.unwrap();
+    node.permit("root", permission(Type::Read, b"f", b"")).await.unwrap();
+    let (roles, scope) = (vec![UserRole::Read, UserRole::Write], Scope::range(KeyRange::between("d", "f")));
+    node.change_natively(AuthRequest::Grant { user: "ada".into(), roles, scope }).await.unwrap();
+    for (user, start, end, expected) in [
+        ("ada", "b", "f", (true, true)),
+        ("ada", "b", "f\0", (true, false)),
+        ("ada", "b", "f\0\0", (false, false)),
+        ("ada", "az", "c", (false, false)),
+        ("bob", "b", "f", (false, false)),
+    ] {
+        let (client, keys) = (node.client(user), KeyRange::between(start, end));
+        let may_read = client.authorize(Need::Range(&keys)).await.is_ok();
+        let delete = Op::DeleteRange(DeleteRange { keys, returns_previous: false });
+        assert_eq!((may_read, client.authorize(Need::Op(&delete)).await.is_ok()), expected, "{user} {start} {end}");
+    }
+    assert_eq!([node.rights("ada", "f").await, node.rights("ada", "f/k").await], [(true, false), (false, false)]);
+}
+
+#[tokio::test]
+async fn a_name_may_have_any_characters_but_a_role_cannot_pass_for_the_grants_of_a_user() {
+    let node = AuthFixture::enabled().await;
+    for name in ["a_B", "a.b:c d\n\u{e4}", "admin", &"x".repeat(255)] {
+        node.add_user(name).await.unwrap();
+        node.add_role(name).await.unwrap();
+        node.grant_role(name, name).await.unwrap();
+        assert_eq!(node.roles("root", name).await.unwrap(), [name]);
+    }
+    for refused in [node.add_role("user:ada").await, node.add_user(&"x".repeat(256)).await] {
+        assert_eq!(failure(refused).0, Code::InvalidArgument);
+    }
+    assert_eq!(failure(node.roles("root", "").await), precondition("user name not found"));
+}
+
+#[tokio::test]
+async fn a_user_with_an_unusual_name_and_a_short_password_logs_in_until_the_password_is_emptied() {
+    let (node, name) = (AuthFixture::enabled().await, "a.b:\u{e4}\n");
+    let add = pb::AuthUserAddRequest { name: name.into(), password: "p".into(), options: None };
+    node.service.user_add(node.request("root", add)).await.unwrap();
+    let login = node.request("ada", AuthenticateRequest { name: name.into(), password: "p".into() });
+    let token = node.service.authenticate(login).await.unwrap().into_inner().token;
+    let auth = node.test.store.service.auth();
+    let principal = auth.principal_with_token(node.client("ada").principal.caller().clone(), &token);
+    assert_eq!(auth.authorize(&principal, Need::User).await, Ok(()));
+    assert_eq!(principal.describe(&auth.users()), "token:'a.b:\u{e4}\\n'");
+
+    let change = pb::AuthUserChangePasswordRequest { name: name.into(), password: String::new() };
+    node.service.user_change_password(node.request("root", change)).await.unwrap();
+    assert_eq!(auth.users().users[name].password, None);
 }
 
 #[tokio::test]
@@ -196,13 +261,13 @@ async fn native_changes_neither_lose_nor_hide_the_rights_from_named_roles() {
     let node = AuthFixture::enabled().await;
     node.permit("root", permission(Type::Read, b"a/", b"a0")).await.unwrap();
     let roles = vec![UserRole::Read];
-    let grant = AuthRequest::Grant { user: "ada".into(), roles: roles.clone(), prefix: "b/".into() };
+    let grant = AuthRequest::Grant { user: "ada".into(), roles: roles.clone(), scope: Scope::prefix("b/") };
     node.change_natively(grant).await.unwrap();
     assert_eq!([node.rights("ada", "a/k").await, node.rights("ada", "b/k").await], [(true, false); 2]);
     assert_eq!(node.roles("root", "ada").await.unwrap(), ["app", "user:ada"]);
     assert_eq!(node.permissions("root", "user:ada").await.unwrap(), [permission(Type::Read, b"b/", b"b0")]);
 
-    let revoke = AuthRequest::Revoke { user: "ada".into(), roles, prefix: "a/".into() };
+    let revoke = AuthRequest::Revoke { user: "ada".into(), roles, scope: Scope::prefix("a/") };
     assert!(node.change_natively(revoke).await.unwrap_err().to_string().contains("the named role 'app'"));
     node.revoke_role("ada", "user:ada").await.unwrap();
     assert_eq!([node.rights("ada", "a/k").await, node.rights("ada", "b/k").await], [(true, false), (false, false)]);

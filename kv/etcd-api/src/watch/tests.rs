@@ -274,7 +274,7 @@ async fn a_watch_gets_no_event_after_its_named_role_has_lost_the_right() {
     for loss in [put_role(Vec::new()), put_user(&[]), AuthChange::RemoveRole { name: "app".into() }] {
         let node = WatchFixture::new();
         node.test.log.change_users(&put_user(&["app"]));
-        node.test.log.change_users(&put_role(vec![Grant { role: UserRole::Read, prefix: "a".into() }]));
+        node.test.log.change_users(&put_role(vec![Grant::on_prefix(UserRole::Read, "a")]));
         node.test.log.change_users(&AuthChange::SetEnabled(true));
         let mut stream = node.watch(key("a")).await;
         let current = node.put("a");

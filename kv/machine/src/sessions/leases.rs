@@ -17,7 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus_api::{Ballot, Data, LogTime};
 use kv_api::mvcc::{LEASE_TTL_S_MAX, LEASE_TTL_S_MIN, LeaseId, LeaseInfo, Rejection};
-use kv_api::{ImportedLease, KeyRange};
+use kv_api::{ImportedLease, KeySet};
 use serde::{Deserialize, Serialize};
 
 use super::expiry::tick_interval;
@@ -247,14 +247,16 @@ impl Leases {
         }
     }
 
-    /// Returns whether the lease has a key that starts with none of these prefixes. Examines one key per prefix.
-    pub(crate) fn has_key_outside(&self, id: LeaseId, prefixes: &[Data]) -> bool {
+    /// Returns whether the lease has a key that is not in `allowed`. Examines one key per range of the set.
+    pub(crate) fn has_key_outside(&self, id: LeaseId, allowed: &KeySet<'_>) -> bool {
         let Some(lease) = self.granted.get(&id) else { return false };
         let mut next = lease.keys.first();
         while let Some(key) = next {
-            let Some(prefix) = prefixes.iter().find(|prefix| key.starts_with(prefix)) else { return true };
-            let end = KeyRange::prefix(prefix.clone()).end;
-            next = end.and_then(|end| lease.keys.range((Bound::Included(end.0), Bound::Unbounded)).next());
+            let Some(missing) = allowed.first_missing(key) else { return false };
+            if missing == key {
+                return true;
+            }
+            next = lease.keys.range::<[u8], _>((Bound::Included(missing), Bound::Unbounded)).next();
         }
         false
     }
@@ -343,13 +345,24 @@ mod tests {
     }
 
     #[test]
-    fn skipping_prefixes_gives_the_same_result_as_checking_each_key() {
-        let names: [&[u8]; 6] = [b"", b"a", b"ab", b"a\xff", b"b", b"\xff"];
-        let subset = |bits: usize| (0..6).filter(move |at| bits >> at & 1 == 1).map(|at| Bytes::from(names[at]));
-        for (keys, prefixes) in (0..64 * 64).map(|bits| (subset(bits / 64), subset(bits % 64))) {
-            let prefixes: Vec<Data> = prefixes.map(Data).collect();
-            let expected = keys.clone().any(|key| !prefixes.iter().any(|prefix| key.starts_with(prefix)));
-            assert_eq!(with_keys(keys).has_key_outside(ID, &prefixes), expected, "{prefixes:?}");
+    fn skipping_ranges_gives_the_same_result_as_checking_each_key() {
+        use kv_api::KeyRange;
+
+        let names: [&[u8]; 6] = [b"a", b"a\0", b"ab", b"a\xff", b"b", b"\xff"];
+        let ranges = [
+            KeyRange::default(),
+            KeyRange::key("a"),
+            KeyRange::prefix("a"),
+            KeyRange::between("a\0", "ab"),
+            KeyRange::between("ab", "c"),
+            KeyRange::prefix(&b"\xff"[..]),
+        ];
+        let subset = |bits: usize| (0..6).filter(move |at| bits >> at & 1 == 1);
+        for bits in 0..64 * 64 {
+            let keys = subset(bits / 64).map(|at| Bytes::from(names[at]));
+            let allowed = subset(bits % 64).map(|at| &ranges[at]);
+            let expected = keys.clone().any(|key| !allowed.clone().any(|range| range.contains(&key)));
+            assert_eq!(with_keys(keys).has_key_outside(ID, &allowed.collect()), expected, "{bits}");
         }
     }
 }

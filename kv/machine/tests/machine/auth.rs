@@ -66,7 +66,7 @@ fn the_digest_covers_the_users() {
 
 #[test]
 fn a_named_role_survives_a_restart_and_stays_with_its_user_until_either_is_removed() {
-    let grant = kv_machine::Grant { role: kv_machine::UserRole::Read, prefix: "a/".into() };
+    let grant = kv_machine::Grant::on_prefix(kv_machine::UserRole::Read, "a/");
     let put_role = || AuthChange::PutRole { name: "app".into(), grants: vec![grant.clone()] };
     let grant_count = |kv: &TestKv| {
         let state = kv.reader().auth();

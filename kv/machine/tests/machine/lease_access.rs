@@ -34,7 +34,7 @@ fn run(kv: &mut TestKv, command: Command) -> Result<(), Rejection> {
 fn with_lease_of_ada() -> TestKv {
     let mut kv = TestKv::new();
     for (name, id, prefix) in [("ada", ADA, "a/"), ("bob", BOB, "b/"), ("root", ROOT, "")] {
-        let user = User { id, grants: vec![Grant { role: UserRole::Write, prefix: data(prefix) }], ..User::default() };
+        let user = User { id, grants: vec![Grant::on_prefix(UserRole::Write, data(prefix))], ..User::default() };
         change(&mut kv, AuthChange::PutUser { name: name.into(), user });
     }
     change(&mut kv, AuthChange::SetEnabled(true));

@@ -11,6 +11,7 @@ mod ephemeral;
 mod fast_path;
 mod hedged;
 mod import;
+mod key_set;
 mod lease_access;
 mod leases;
 mod log_time;

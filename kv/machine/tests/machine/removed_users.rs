@@ -1,6 +1,6 @@
 //! The sessions of a user who is removed or loses a role.
 
-use kv_api::{Grant, Operation, UserRole};
+use kv_api::{Grant, KeyRange, Operation, Scope, UserRole};
 use kv_machine::{AuthChange, Batch, Command, Expect, Reply, SessionOwner, User};
 
 use crate::test_kv::{TestKv, data, open, payload, tag, unconditional};
@@ -55,7 +55,7 @@ fn the_sessions_that_the_removal_cannot_end_at_once_stay_expired_after_a_restart
 }
 
 fn let_read(kv: &mut TestKv, prefixes: &[&str]) {
-    let grants = prefixes.iter().map(|prefix| Grant { role: UserRole::Read, prefix: data(prefix) }).collect();
+    let grants = prefixes.iter().map(|prefix| Grant::on_prefix(UserRole::Read, data(prefix))).collect();
     change(kv, &AuthChange::PutUser { name: "ada".into(), user: User { id: 1, grants, ..User::default() } });
 }
 
@@ -80,7 +80,7 @@ fn a_stored_reply_with_data_is_not_repeated_after_its_user_has_lost_a_read_role(
 fn a_stored_reply_with_data_is_not_repeated_after_a_named_role_has_lost_a_read_right() {
     let put_role = |prefix: &str| AuthChange::PutRole {
         name: "app".into(),
-        grants: vec![Grant { role: UserRole::Read, prefix: data(prefix) }],
+        grants: vec![Grant::on_prefix(UserRole::Read, data(prefix))],
     };
     for restriction in [put_role("z/"), AuthChange::RemoveRole { name: "app".into() }] {
         let mut kv = kv_with_user();
@@ -96,4 +96,23 @@ fn a_stored_reply_with_data_is_not_repeated_after_a_named_role_has_lost_a_read_r
         change(&mut kv, &restriction);
         assert_eq!(get(&mut kv), Reply::Forgotten);
     }
+}
+
+#[test]
+fn a_stored_reply_is_kept_exactly_while_the_new_ranges_together_cover_the_old_ranges() {
+    let let_read = |kv: &mut TestKv, ranges: &[(&'static str, &'static str)]| {
+        let scopes = ranges.iter().map(|(start, end)| Scope::range(KeyRange::between(*start, *end)));
+        let grants = scopes.map(|scope| Grant { role: UserRole::Read, scope }).collect();
+        change(kv, &AuthChange::PutUser { name: "ada".into(), user: User { id: 1, grants, ..User::default() } });
+    };
+    let mut kv = kv_with_user();
+    let_read(&mut kv, &[("a", "f")]);
+    kv.put("c", "secret");
+    kv.open(session_of(1), 60_000);
+    let get = |kv: &mut TestKv| kv.request(tag(session_of(1), 1, 0), unconditional(vec![Operation::get("c")]));
+    let first = get(&mut kv);
+    let_read(&mut kv, &[("c", "f"), ("a", "c")]);
+    assert!(first.result_bytes() > 0 && get(&mut kv) == first);
+    let_read(&mut kv, &[("c\0", "f"), ("a", "c")]);
+    assert_eq!(get(&mut kv), Reply::Forgotten);
 }

@@ -32,8 +32,8 @@ enum Access {
     Public,
     /// Every user may use the route. The handler checks the permissions for the keys.
     User,
-    /// The route is audited. The handler checks that the user is an admin of the affected prefix.
-    PrefixAdmin,
+    /// The route is audited. The handler checks that the user is an admin of the affected keys.
+    RangeAdmin,
     /// The route is for admins of the cluster, and is audited.
     ClusterAdmin,
 }
@@ -48,7 +48,7 @@ fn access_of(method: &Method, path: &str) -> Access {
         }
         "/v1/kv" | "/v1/watch" | "/v1/status" | "/v1/members" | "/v1/engine" | "/v1/auth" if is_get => Access::User,
         "/v1/txn" | "/v1/sessions" if method == Method::POST => Access::User,
-        "/v1/auth" if method == Method::POST => Access::PrefixAdmin,
+        "/v1/auth" if method == Method::POST => Access::RangeAdmin,
         _ => Access::ClusterAdmin,
     }
 }

@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 
 use axum::extract::{Request, State};
-use consensus_api::Data;
-use kv_api::UserRole;
 use kv_api::protocol::{AuthReply, AuthRequest, Consistency, UserReply, UsersReply};
-use kv_core::auth::Need;
+use kv_api::{Scope, ShownName, UserRole};
+use kv_core::auth::{CredentialRules, Need};
 
 use super::access::audit_detail;
 use super::context::{ApiResult, SharedContext, read_response, write_response};
@@ -56,26 +55,26 @@ pub(super) async fn change(State(context): SharedContext, request: Request) -> A
     })?;
     audit_detail(&describe(&request));
     let principal = principal()?;
-    let changed = context.service.auth().change(&principal, &request, context.timeout()).await;
+    let changed = context.service.auth().change(&principal, &request, CredentialRules::Strict, context.timeout()).await;
     write_response(&changed.map_err(|error| context.error(error))?)
 }
 
 /// Describes the request without its secrets.
 fn describe(request: &AuthRequest) -> String {
-    let on = |roles: &[UserRole], prefix: &Data| {
+    let on = |roles: &[UserRole], scope: &Scope| {
         let roles: Vec<String> = roles.iter().map(UserRole::to_string).collect();
-        format!("{} on '{}'", roles.join(","), prefix.escape_ascii())
+        format!("{} on {scope}", roles.join(","))
     };
     match request {
         AuthRequest::Enable {} => "enable".to_owned(),
         AuthRequest::Disable {} => "disable".to_owned(),
-        AuthRequest::AddUser { user, .. } => format!("add user {user}"),
-        AuthRequest::RemoveUser { user } => format!("remove user {user}"),
-        AuthRequest::SetPassword { user, .. } => format!("set the password of {user}"),
-        AuthRequest::RemovePassword { user } => format!("remove the password of {user}"),
-        AuthRequest::Grant { user, roles, prefix } => format!("grant {user} {}", on(roles, prefix)),
-        AuthRequest::Revoke { user, roles, prefix } => format!("revoke from {user} {}", on(roles, prefix)),
-        AuthRequest::CreateToken { user, label } => format!("create token {label} of {user}"),
-        AuthRequest::RevokeToken { user, label } => format!("revoke token {label} of {user}"),
+        AuthRequest::AddUser { user, .. } => format!("add user {}", ShownName(user)),
+        AuthRequest::RemoveUser { user } => format!("remove user {}", ShownName(user)),
+        AuthRequest::SetPassword { user, .. } => format!("set the password of {}", ShownName(user)),
+        AuthRequest::RemovePassword { user } => format!("remove the password of {}", ShownName(user)),
+        AuthRequest::Grant { user, roles, scope } => format!("grant {} {}", ShownName(user), on(roles, scope)),
+        AuthRequest::Revoke { user, roles, scope } => format!("revoke from {} {}", ShownName(user), on(roles, scope)),
+        AuthRequest::CreateToken { user, label } => format!("create token {} of {}", ShownName(label), ShownName(user)),
+        AuthRequest::RevokeToken { user, label } => format!("revoke token {} of {}", ShownName(label), ShownName(user)),
     }
 }

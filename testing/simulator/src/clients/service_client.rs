@@ -73,7 +73,7 @@ impl ServiceClient {
         let name = format!("user{}", self.random.below(USERS));
         match self.random.below(8) {
             choice @ 0..=2 => {
-                let grants = vec![Grant { role: UserRole::Write, prefix: PREFIXES[choice as usize].into() }];
+                let grants = vec![Grant::on_prefix(UserRole::Write, PREFIXES[choice as usize])];
                 AuthChange::PutUser { name, user: User { id: users.version + 1, grants, ..User::default() } }
             }
             3 => AuthChange::RemoveUser { name },

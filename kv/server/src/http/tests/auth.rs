@@ -402,6 +402,31 @@ async fn no_change_locks_out_the_admins() {
 }
 
 #[tokio::test]
+async fn the_admin_of_ranges_grants_within_their_union_and_never_becomes_an_admin_of_the_cluster() {
+    let node = HttpFixture::new();
+    let root = node.enable_auth().await;
+    let (ada, bob) = (root.add("ada", &[]).await, root.add("Bob: b.c", &[]).await);
+    let grant = |user: &str, role: &str, start: &'static str, end: Option<&'static str>| {
+        let range = kv_api::KeyRange { start: start.into(), end: end.map(Into::into) };
+        json!({"action": "grant", "user": user, "roles": [role], "range": range})
+    };
+    root.change(grant("ada", "admin", "", Some("d"))).await.ok();
+    root.change(grant("ada", "admin", "d", Some("m"))).await.ok();
+    for (end, expected) in [(Some("m\0"), 403), (None, 403), (Some("m"), 200)] {
+        assert_eq!(ada.change(grant("Bob: b.c", "read", "c", end)).await.status, expected, "{end:?}");
+    }
+    assert_eq!(bob.status("GET /v1/kv?start=c&end=m").await, 200);
+    assert_eq!(bob.status("GET /v1/kv?start=c&end=m%00").await, 403);
+    assert_eq!(ada.status("GET /v1/users").await, 403);
+
+    root.change(grant("ada", "admin", "m", None)).await.ok();
+    assert_eq!([ada.status("GET /v1/kv").await, ada.status("GET /v1/users").await], [200, 403]);
+    assert_eq!(ada.change(grant("ada", "admin", "", None)).await.status, 403);
+    ada.change(grant("ada", "admin", "\0", None)).await.ok();
+    assert_eq!(ada.status("GET /v1/users").await, 403);
+}
+
+#[tokio::test]
 async fn invalid_changes_are_rejected() {
     let node = HttpFixture::new();
     let root = node.enable_auth().await;
@@ -413,7 +438,13 @@ async fn invalid_changes_are_rejected() {
         (json!({"action": "revoke", "user": "root", "roles": ["write"], "prefix": ""}), 404),
         (json!({"action": "add_user", "user": "root"}), 409),
         (json!({"action": "add_user", "user": "admin"}), 409),
-        (json!({"action": "add_user", "user": "a.b"}), 400),
+        (json!({"action": "add_user", "user": ""}), 400),
+        (json!({"action": "grant", "user": "root", "roles": ["read"]}), 400),
+        (json!({"action": "grant", "user": "root", "roles": ["read"], "key": ""}), 400),
+        (json!({"action": "grant", "user": "root", "roles": ["read"], "key": "YQ==", "prefix": "YQ=="}), 400),
+        (json!({"action": "grant", "user": "root", "roles": ["read"], "prefix": "YQ==", "end": "Yg=="}), 400),
+        (json!({"action": "grant", "user": "root", "roles": ["read"], "range": {"start": "", "ned": "Yg=="}}), 400),
+        (json!({"action": "grant", "user": "root", "roles": ["read"], "range": {"start": "Yg==", "end": "YQ=="}}), 400),
         (json!({"action": "add_user", "user": "ada", "password": "short"}), 400),
         (json!({"action": "remove_user", "user": "ada"}), 404),
         (json!({"action": "disable", "user": "root"}), 400),

@@ -10,10 +10,11 @@ pub(super) fn is_void(users: &AuthState, version: Option<u32>) -> bool {
     version.map_or(users.is_enabled, |version| version != users.version)
 }
 
-/// Returns whether the user with this id may write every key that starts with `prefix`.
-pub(super) fn may_write(users: &AuthState, id: u32, prefix: &[u8]) -> bool {
+/// Returns whether the user with this id may write `key`. The clients grant only prefixes, so the empty
+/// key stands for all keys.
+pub(super) fn may_write(users: &AuthState, id: u32, key: &[u8]) -> bool {
     let mut grants = users.users.values().filter(|user| user.id == id).flat_map(|user| user.grants.iter());
-    grants.any(|grant| grant.covers(UserRole::Write, prefix))
+    grants.any(|grant| grant.covers(UserRole::Write, key))
 }
 
 pub(super) fn change(users: &mut AuthState, change: AuthChange) {
