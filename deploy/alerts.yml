@@ -126,7 +126,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-          description: Run kv-service cert renew, and replace the files. The node reloads them. If that command warns about the authority, replace the authority; see docs/security.md.
+          description: Get new files from your authority or with kv-service cert renew, and replace the old ones. The node reloads them. If that command warns about the authority, replace the authority; see docs/security.md.
 
       - alert: QuorateDamagedData
         expr: quorate_table_repairs_total + quorate_damaged_snapshots_total > 0

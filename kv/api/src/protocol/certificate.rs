@@ -29,8 +29,8 @@ impl DaysLeft {
             _ => return None,
         };
         Some(format!(
-            "the certificate or its CA {state}; run 'kv-service cert renew' and replace the files in --tls-dir; if \
-             that command warns about the authority, follow 'Replace the authority' in docs/security.md"
+            "the certificate or its CA {state}; replace the files in --tls-dir with new ones from your authority or from \
+             'kv-service cert renew'; if that command warns about the authority, follow 'Replace the authority' in docs/security.md"
         ))
     }
 }
