@@ -22,10 +22,10 @@ use crate::error::Error;
 /// An idle watch sends its progress after this many bytes of changes in other ranges. The node evicts old changes by
 /// size, and this is a small fraction of what it keeps, so the client can always resume from its last position.
 pub(super) const PROGRESS_BYTES: u64 = kv_machine::CHANGE_LOG_BYTES_DEFAULT / 16;
-const READ_EVENTS_MAX: usize = 4096;
+pub(super) const READ_EVENTS_MAX: usize = 4096;
 const READ_BYTES_MAX: usize = 1 << 20;
-/// The feed pauses when it has caught up, so that under load each read and each response covers many revisions. A
-/// response costs far more than one of its events, so the pause grows with the number of woken watches.
+/// The feed pauses when it has caught up, so that under load each read and each socket write covers many revisions.
+/// A write costs far more than one of its events, so the pause grows with the number of woken watches.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_PER_WATCH: Duration = Duration::from_micros(20);
 const PAUSE_MAX: Duration = Duration::from_millis(25);

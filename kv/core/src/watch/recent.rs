@@ -5,6 +5,8 @@ use std::collections::VecDeque;
 use kv_api::KeyRange;
 use kv_api::mvcc::{Event, EventPage};
 
+use super::feed::READ_EVENTS_MAX;
+
 /// The maximum number of events in a page, as in etcd. Only a page with a single revision exceeds it.
 pub const PAGE_EVENTS_MAX: usize = 1000;
 /// The maximum size of a page's keys and values, in bytes. Only a page with a single revision or change exceeds it.
@@ -12,6 +14,8 @@ pub const PAGE_BYTES_MAX: usize = 64 << 10;
 const RECENT_BYTES_MAX: usize = 8 << 20;
 /// A read stops after the revision in which it has scanned this many events, because it holds the feed's lock.
 const SCANNED_MAX: usize = 4096;
+/// A watch lags once the feed is more events ahead of it than one read of the feed adds.
+const LAG_EVENTS_MAX: usize = READ_EVENTS_MAX;
 
 /// The keys and the position of a watch.
 #[derive(Clone, Debug)]
@@ -33,13 +37,15 @@ pub struct Page<E> {
     pub events: Vec<E>,
     /// The revision at which the next page starts.
     pub next_revision: u64,
+    /// Whether the watch was thousands of events, or megabytes, behind the feed when it read this page.
+    pub is_lagging: bool,
     /// The size of the keys and values.
     payload_bytes: usize,
 }
 
 impl<E> Page<E> {
     pub(super) fn new(next_revision: u64) -> Page<E> {
-        Page { events: Vec::new(), next_revision, payload_bytes: 0 }
+        Page { events: Vec::new(), next_revision, is_lagging: false, payload_bytes: 0 }
     }
 
     /// Returns the memory use of the events, in bytes.
@@ -103,6 +109,12 @@ impl Recent {
                 self.first_revision = oldest.change.revision + 1;
             }
         }
+    }
+
+    /// Returns whether a watch whose next revision is `from` has fallen behind the feed.
+    pub(super) fn lags(&self, from: u64) -> bool {
+        let newest_too_old = self.events.iter().nth_back(LAG_EVENTS_MAX);
+        from < self.first_revision || newest_too_old.is_some_and(|event| event.change.revision >= from)
     }
 
     /// Returns the next page of a watch, or `None` if the watch must read from the state machine instead.

@@ -93,10 +93,20 @@ impl Subscription {
     /// # Errors
     /// The errors of [`Reader::events`](crate::read::Reader::events).
     pub async fn read<E>(&self, cursor: &Cursor, select: impl Fn(&Event) -> Option<E>) -> Result<Page<E>, Error> {
-        let recent = self.feed.lock().recent.read(cursor, &select);
-        if let Some(page) = recent {
-            return Ok(page);
-        }
+        let (recent, is_lagging) = {
+            let recent = &self.feed.lock().recent;
+            (recent.read(cursor, &select), recent.lags(cursor.next_revision))
+        };
+        let mut page = match recent {
+            Some(page) => page,
+            None => self.read_stored(cursor, select).await?,
+        };
+        page.is_lagging = is_lagging;
+        Ok(page)
+    }
+
+    /// Reads a page from the state machine.
+    async fn read_stored<E>(&self, cursor: &Cursor, select: impl Fn(&Event) -> Option<E>) -> Result<Page<E>, Error> {
         let _permit = self.source.lagging_reads.acquire().await;
         let query = EventQuery {
             keys: cursor.keys.clone(),

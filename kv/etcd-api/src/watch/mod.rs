@@ -1,6 +1,8 @@
 //! The Watch service: many watches on one stream, each a cursor in the feed of [`kv_core::watch`].
 //!
 //! - **A header's revision never runs ahead of the events sent so far**, because clients resume after that revision.
+//! - **A watch that has caught up gets one revision per response**, as in etcd, because some clients read only the first
+//!   event of a response. Older events, and those of a watch that has fallen behind, come in pages, which cost less.
 //! - **A compaction only cancels new watches that start before it.** Existing watches continue as long as the node
 //!   still has their events.
 

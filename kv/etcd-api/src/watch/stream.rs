@@ -290,8 +290,9 @@ impl WatchStream {
 
     fn send(&mut self, id: i64, page: Page) {
         self.batch.bytes += page.bytes();
-        let Page { events, next_revision, .. } = page;
+        let Page { events, next_revision, is_lagging, .. } = page;
         let watcher = self.watcher(id);
+        let is_backlog = is_lagging || watcher.cursor.next_revision <= watcher.created_revision;
         (watcher.cursor.next_revision, watcher.cursor.may_be_compacted) = (next_revision, false);
         let is_progress_due = std::mem::take(&mut watcher.is_progress_due);
         if !events.is_empty() {
@@ -300,7 +301,19 @@ impl WatchStream {
             return;
         }
         let allows_fragments = watcher.allows_fragments;
-        let response = WatchResponse { events, ..self.response(id, next_revision - 1) };
+        if is_backlog || events.is_empty() {
+            return self.push(WatchResponse { events, ..self.response(id, next_revision - 1) }, allows_fragments);
+        }
+        let mut events = events.into_iter();
+        while let Some(revision) = events.as_slice().first().map(revision_of) {
+            let count = events.as_slice().iter().take_while(|event| revision_of(event) == revision).count();
+            let events = events.by_ref().take(count).collect();
+            self.push(WatchResponse { events, ..self.response(id, revision) }, allows_fragments);
+        }
+    }
+
+    fn push(&mut self, response: WatchResponse, allows_fragments: bool) {
+        self.batch.bytes += size_of::<WatchResponse>();
         if allows_fragments {
             self.batch.responses.extend(fragments(response));
         } else {
@@ -342,6 +355,10 @@ impl Drop for WatchStream {
     fn drop(&mut self) {
         self.feed.close(self.watchers.iter().map(|(id, watcher)| (*id, &watcher.cursor.keys)));
     }
+}
+
+fn revision_of(event: &etcd_proto::Event) -> u64 {
+    event.kv.as_ref().map_or(0, |kv| kv.mod_revision.unsigned_abs())
 }
 
 /// Formats a status as Go prints it. Go's client compares this text to decide whether to log in again.

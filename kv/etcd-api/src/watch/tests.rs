@@ -162,7 +162,7 @@ async fn a_compaction_cancels_only_new_watches_that_start_before_it() {
     let (mut busy, mut idle) = (node.watch(Create { prev_kv: true, ..key("a") }).await, node.watch(key("b")).await);
     node.put("a");
     node.compact(node.put("a"));
-    assert!(busy.next().await.unwrap().events[1].prev_kv.is_some());
+    assert!(busy.drain().await[1].events[0].prev_kv.is_some());
     node.put("b");
     assert_eq!(idle.summary().await, [(0, 4, 1)]);
 
@@ -193,6 +193,35 @@ async fn watches_take_turns_with_whole_revisions_and_progress_waits_for_them() {
     }
     let turns: Vec<_> = summary.iter().filter(|page| page.2 > 0).map(|page| page.0).collect();
     assert_eq!(turns, [0, 0, 1, 0, 1, 0, 1, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_comes_in_one_response_and_each_later_revision_in_its_own() {
+    let node = WatchFixture::new();
+    let write = || [node.put("a"), node.put_all(&["a", "b"], 1), node.put("b")];
+    write();
+    let mut old = node.watch(Create { start_revision: 2, ..all_keys() }).await;
+    let mut new = node.watch(Create { prev_kv: true, ..all_keys() }).await;
+    assert_eq!(old.summary().await, [(0, 4, 4)]);
+    write();
+    for stream in [&mut old, &mut new] {
+        assert_eq!(stream.summary().await, [(0, 5, 1), (0, 6, 2), (0, 7, 1)]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_gets_pages_only_while_its_client_is_far_behind() {
+    let node = WatchFixture::new();
+    let mut stream = node.watch(all_keys()).await;
+    for _ in 0..20 {
+        for _ in 0..100 {
+            node.put_all(&["a", "b", "c", "d"], 1);
+        }
+        tokio::time::sleep(QUIET).await;
+    }
+    let counts: Vec<_> = stream.summary().await.iter().map(|response| response.2).collect();
+    assert_eq!(counts.iter().sum::<usize>(), 8000);
+    assert_eq!((counts[0], counts.iter().max(), counts.last()), (4, Some(&1000), Some(&4)));
 }
 
 #[tokio::test(start_paused = true)]

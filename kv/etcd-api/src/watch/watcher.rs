@@ -15,6 +15,8 @@ const BOUND_BYTES_MAX: usize = KvLimits::APPLIED.key_bytes_max + 1;
 
 pub(super) struct Watcher {
     pub(super) cursor: Cursor,
+    /// The store's revision when the watch was created. The events up to it are a backlog.
+    pub(super) created_revision: u64,
     pub(super) allows_fragments: bool,
     pub(super) wants_progress: bool,
     /// Whether the watch has sent no events since the progress timer's last tick.
@@ -59,6 +61,7 @@ impl Watcher {
                 may_be_compacted: next_revision <= revision,
                 with_previous: request.prev_kv,
             },
+            created_revision: revision,
             allows_fragments: request.fragment,
             wants_progress: request.progress_notify,
             is_quiet: true,
