@@ -210,7 +210,7 @@ impl Auth {
     /// Waits up to two seconds until this node has applied all acknowledged changes, and returns whether it succeeded.
     /// Callers share one read barrier, because clients without credentials can trigger this call.
     pub async fn catch_up(&self) -> bool {
-        if self.backend.leader().is_none() {
+        if !self.backend.may_serve(&self.backend.log.status()) {
             return false;
         }
         let has_caught_up =

@@ -1,29 +1,32 @@
 //! What a node knows about itself and its cluster.
 
+mod leader;
 mod readiness;
 
 use std::sync::Arc;
 
 use consensus_api::{EngineStatus, EventStream, NodeId, ReplicaStatus};
-use kv_api::protocol::MemberReply;
+use kv_api::protocol::{Consistency, MemberReply};
 
-use crate::backend::Backend;
+use crate::backend::{Backend, SharedBarrier};
 use crate::certificates::Certificates;
 use crate::error::NoSpace;
 use crate::space::{SpaceMonitor, Usage};
 use readiness::Probes;
 
-/// Reports the state of this node. Only [`Status::check_ready`] waits or contacts another node.
+/// Reports the state of this node. Only its `async` methods wait or contact another node.
 pub struct Status {
     backend: Arc<Backend>,
     space: Arc<SpaceMonitor>,
     certificates: Certificates,
     probes: Probes,
+    quorum_reads: Arc<SharedBarrier>,
 }
 
 impl Status {
     pub(crate) fn new(backend: Arc<Backend>, space: Arc<SpaceMonitor>, certificates: Certificates) -> Status {
-        Status { backend, space, certificates, probes: Probes::default() }
+        let quorum_reads = SharedBarrier::new(backend.clone(), Consistency::Linearizable);
+        Status { backend, space, certificates, probes: Probes::default(), quorum_reads }
     }
 
     /// Returns the state of the engine and of the log.

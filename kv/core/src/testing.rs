@@ -112,7 +112,7 @@ fn settings() -> Settings {
     const ENGINES: EngineSet = EngineSet::new(&[
         EngineInfo { has_flexible_quorums: true, has_terms: true, ..EngineInfo::new("raft") },
         EngineInfo { has_flexible_quorums: true, ..EngineInfo::new("paxos") },
-        EngineInfo::new("quepaxa"),
+        EngineInfo { appends_at_any_node: true, ..EngineInfo::new("quepaxa") },
     ]);
     Settings {
         identity: Identity {

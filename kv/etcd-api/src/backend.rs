@@ -22,7 +22,6 @@ pub(crate) struct NodeState {
     pub(crate) member_id: u64,
     /// The ballot's round. It grows with each election, including across engine switches.
     pub(crate) term: u64,
-    pub(crate) leader: Option<u64>,
 }
 
 /// The store as this node has applied it. Its reads check no permissions.
@@ -44,8 +43,12 @@ impl Store {
             cluster_id: identity.cluster_id.0 as u64,
             member_id: identity.node.0,
             term: engine.ballot.round,
-            leader: engine.leader.map(|leader| leader.0),
         }
+    }
+
+    /// Returns the member id of the leader. As in etcd, a node names a leader whenever it can serve.
+    pub(crate) async fn leader(&self) -> Result<u64, Error> {
+        self.service.status().leader_if_serving().await.map(|leader| leader.0).ok_or(Error::NoLeader)
     }
 
     /// Returns the current revision. As in etcd, a blank store has revision 1.

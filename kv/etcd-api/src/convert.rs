@@ -8,7 +8,7 @@ use kv_api::{Item, KeyRange, ScanItem};
 use crate::{Error, NodeState, Store};
 
 pub(crate) fn header(store: &Store, revision: u64) -> Option<ResponseHeader> {
-    let NodeState { cluster_id, member_id, term, .. } = store.node();
+    let NodeState { cluster_id, member_id, term } = store.node();
     Some(ResponseHeader { cluster_id, member_id, revision: signed(revision), raft_term: term })
 }
 

@@ -77,9 +77,10 @@ impl Maintenance for MaintenanceService {
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>> {
         let (client, _) = split(request);
         client.authorize(Need::User).await?;
+        let leader = self.store.leader().await;
         let (status, node) = (self.store.service.status(), self.store.node());
         let replica = status.replica();
-        let no_leader = node.leader.is_none().then(|| Error::NoLeader.to_string());
+        let no_leader = leader.as_ref().err().map(Error::to_string);
         let no_space = status.check_space().is_err().then(|| format!("memberID:{} alarm:NOSPACE ", node.member_id));
         // As in etcd, the size is never zero, because clients divide by it.
         // New items are only in memory for a while, and a store in memory has no files.
@@ -90,7 +91,7 @@ impl Maintenance for MaintenanceService {
             version: ETCD_VERSION.to_owned(),
             db_size,
             db_size_in_use: signed(in_use_bytes),
-            leader: node.leader.unwrap_or(0),
+            leader: leader.unwrap_or(0),
             raft_index: replica.engine.commit_index.0,
             raft_term: node.term,
             raft_applied_index: replica.applied_index.0,

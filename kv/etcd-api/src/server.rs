@@ -154,7 +154,7 @@ impl Server {
         sender: Arc<Client>,
     ) -> Result<Response<Body>, Error> {
         let (message, _reservation) = self.memory.read(body, PREFIX_BYTES + REQUEST_BYTES_MAX, &sender).await?;
-        self.check_leader(needs_leader)?;
+        self.check_leader(needs_leader).await?;
         let response = if method.name == "Put"
             && let Some(request) = direct::decode(&message)
         {
@@ -183,8 +183,8 @@ impl Server {
         self.dispatch(method, request.unwrap_or_else(|_| unreachable!("a method has a valid path")), sender).await
     }
 
-    fn check_leader(&self, needs_leader: bool) -> Result<(), Error> {
-        if needs_leader && self.store.node().leader.is_none() { Err(Error::NoLeader) } else { Ok(()) }
+    async fn check_leader(&self, needs_leader: bool) -> Result<(), Error> {
+        if needs_leader { self.store.leader().await.map(drop) } else { Ok(()) }
     }
 
     async fn call_grpc(
@@ -213,7 +213,7 @@ impl Server {
         let route = self.routes.iter().find(|route| route.service == method.service);
         let route = route.ok_or_else(|| methods::unimplemented(method.name))?;
         let needs_leader = needs_leader(&request);
-        self.check_leader(needs_leader)?;
+        self.check_leader(needs_leader).await?;
         request.extensions_mut().insert(sender.clone());
         let as_json = request.extensions_mut().remove::<pieces::AsJson>();
         let Ok(mut response) = (route.call)(request).await;

@@ -1,13 +1,14 @@
 //! The Cluster and Maintenance services, and what `--etcd` changes for a cluster.
 
 use std::process::Command;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use super::{Endpoint, PATIENT, base64};
 use crate::backup::{restore, start_restored};
 use crate::cli::run;
-use crate::harness::{Cluster, wait_for};
+use crate::harness::{Cluster, poll_every, wait_for};
 use crate::raw_http::ask;
 
 fn ctl_command(node: Endpoint, line: &str) -> Command {
@@ -242,6 +243,24 @@ async fn a_node_without_the_flag_withdraws_its_url_and_serves_stale_reads_withou
     let node = cluster.etcd(1);
     wait_for("the URL is withdrawn", async || members(node)[1]["clientURLs"].is_null().then_some(())).await;
     assert_eq!(members(node)[0]["clientURLs"], json!([node.url()]));
+}
+
+#[tokio::test]
+async fn quepaxa_names_a_leader_exactly_while_it_has_a_quorum() {
+    let mut cluster = Cluster::start_with_etcd("quepaxa", 3, &["--election-timeout-ms=1000"]).await;
+    let old = cluster.leader().await;
+    let others = cluster.others(old);
+    let (node, body) = (cluster.etcd(others[0]), json!({"key": base64("k"), "serializable": true}).to_string());
+    let read = || ask(&node.address(), "POST", "/v3/kv/range", &[("Grpc-Metadata-Hasleader", "true")], &body).status;
+    cluster.kill(old);
+    poll_every(Duration::from_millis(1), "another node leads", async || {
+        assert_eq!(read(), 200);
+        (status(node)["leader"].as_str().expect("a leader") != old.to_string()).then_some(())
+    })
+    .await;
+    cluster.kill(others[1]);
+    wait_for("the node names no leader", async || status(node)["leader"].is_null().then_some(())).await;
+    assert_eq!(read(), 503);
 }
 
 with_each_engine!(

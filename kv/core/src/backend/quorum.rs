@@ -1,7 +1,7 @@
 //! Lists the members as this node sees them, and explains a missing leader: either this node was removed, or too few
 //! voters are running.
 
-use consensus_api::{EngineStatus, Member, NodeId, RequestError};
+use consensus_api::{EngineStatus, Member, NodeId, ReplicaStatus, RequestError};
 use kv_api::protocol::{ErrorCode, MemberReply, missing_quorum, quorums_of};
 
 use super::Backend;
@@ -33,6 +33,16 @@ impl Backend {
             return Error::Removed { node: self.node() };
         }
         self.check_quorum(&engine).err().unwrap_or(error)
+    }
+
+    /// Returns whether a request may succeed now: the node knows a leader, or its engine needs none and the node is a
+    /// member that is connected to a quorum.
+    pub(crate) fn may_serve(&self, status: &ReplicaStatus) -> bool {
+        let engine = &status.engine;
+        engine.leader.is_some()
+            || (self.settings.engines.info(status.engine_name).is_some_and(|info| info.appends_at_any_node)
+                && self.settings.identity.is_in(&engine.membership)
+                && self.check_quorum(engine).is_ok())
     }
 
     /// Checks that this node is connected to enough voters to elect a leader and to commit.

@@ -36,9 +36,9 @@ impl Status {
         if let Some(reason) = stall(status.stalls, PROBE_TIMEOUT) {
             return Err(Error::Unavailable(reason));
         }
-        let outcome = match status.engine.leader {
-            None => Err(Failure::Log(Rejection::NoLeader.into())),
-            Some(_) => self.probes.share(&backend.log).await,
+        let outcome = match backend.may_serve(&status) {
+            false => Err(Failure::Log(Rejection::NoLeader.into())),
+            true => self.probes.share(&backend.log).await,
         };
         outcome.map_err(|failure| match (stall(self.replica().stalls, STALL_MIN), failure) {
             (Some(reason), _) => Error::Unavailable(reason),

@@ -21,7 +21,7 @@ pub(super) struct Health(Mutex<Option<(Instant, Probe)>>);
 
 impl Health {
     pub(super) async fn check(&self, store: &Arc<Store>) -> Result<(), Error> {
-        store.node().leader.ok_or(Error::NoLeader)?;
+        store.leader().await?;
         self.probe(store.clone()).await
     }
 

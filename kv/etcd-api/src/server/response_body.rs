@@ -74,7 +74,7 @@ pub(super) fn end_of_stream(
         let mut missed = 0;
         while missed < LEADER_CHECKS {
             tokio::time::sleep(LEADER_CHECK_INTERVAL).await;
-            missed = if store.node().leader.is_some() { 0 } else { missed + 1 };
+            missed = if store.leader().await.is_ok() { 0 } else { missed + 1 };
         }
     };
     Box::pin(async move {
