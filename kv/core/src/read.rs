@@ -334,9 +334,9 @@ impl Reader {
         Ok(lease)
     }
 
-    /// Returns the ids of all leases.
+    /// Returns the ids of all leases, in the order of their deadlines.
     pub async fn leases(&self) -> Result<Vec<LeaseId>, Error> {
-        self.state(|kv| kv.leases()).await
+        self.state(|kv| kv.leases_by_deadline()).await
     }
 
     /// Runs a short read that may wait for the state machine's lock, but not for the disk.

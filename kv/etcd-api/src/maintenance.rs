@@ -45,6 +45,14 @@ impl MaintenanceService {
         header(&self.store, self.store.revision())
     }
 
+    /// Returns the hash of the items at a revision, where zero means the current revision.
+    async fn hash_at(&self, client: &Client, call: &str, revision: u64) -> Result<u32, AdminError> {
+        let hash = client.administer(call, async { Ok(self.store.service.read().hash_at(revision).await?) }).await?;
+        client.check_again(Need::CLUSTER_ADMIN)?;
+        // The cast keeps the lower half of the hash.
+        Ok(hash as u32)
+    }
+
     /// Creates a backup that includes every acknowledged write.
     async fn backup(&self, client: &Client) -> Result<Backup, AdminError> {
         let admin = self.store.service.admin();
@@ -124,10 +132,7 @@ impl Maintenance for MaintenanceService {
 
     async fn hash(&self, request: Request<HashRequest>) -> Result<Response<HashResponse>> {
         let (client, _) = split(request);
-        let digest = async { Ok(self.store.service.admin().digest().await.map_err(Error::from)?) };
-        let (_, [a, b, c, d, ..]) = client.administer("Hash", digest).await?;
-        client.check_again(Need::CLUSTER_ADMIN)?;
-        let hash = u32::from_be_bytes([a, b, c, d]);
+        let hash = self.hash_at(&client, "Hash", 0).await?;
         Ok(Response::new(HashResponse { header: self.header(), hash }))
     }
 
@@ -135,11 +140,8 @@ impl Maintenance for MaintenanceService {
         let (client, request) = split(request);
         let current = self.store.revision();
         let revision = if request.revision > 0 { request.revision.unsigned_abs() } else { current };
-        let reader = self.store.service.read();
-        // The cast keeps the lower half of the hash.
-        let hash = client.administer("HashKV", async { Ok(reader.hash_at(revision).await?) }).await? as u32;
-        client.check_again(Need::CLUSTER_ADMIN)?;
-        let compacted = reader.compacted();
+        let hash = self.hash_at(&client, "HashKV", revision).await?;
+        let compacted = self.store.service.read().compacted();
         let header = header(&self.store, current.max(revision));
         Ok(Response::new(HashKvResponse { header, hash, compact_revision: compacted.map_or(-1, signed) }))
     }
@@ -181,8 +183,26 @@ fn messages(backup: Backup) -> BoxStream<'static, Result<SnapshotResponse>> {
 }
 
 #[cfg(test)]
+#[allow(clippy::unwrap_used)]
 mod tests {
+    use kv_api::mvcc::{Command, Op, Put, Txn};
+
     use super::*;
+    use crate::test_node::TestNode;
+
+    #[tokio::test]
+    async fn the_hash_changes_only_with_the_items() {
+        let node = TestNode::new();
+        let service = MaintenanceService::new(node.store.clone());
+        let hash_after = async |op| {
+            node.apply(Command::Op(op)).unwrap();
+            service.hash(node.request(HashRequest {})).await.unwrap().into_inner().hash
+        };
+        let put = Op::Put(Put { key: "k".into(), value: Some("v".into()), ..Put::default() });
+        let first = hash_after(put.clone()).await;
+        assert_eq!(hash_after(Op::Txn(Txn::default())).await, first);
+        assert_ne!(hash_after(put).await, first);
+    }
 
     #[tokio::test]
     async fn a_backup_that_breaks_off_ends_with_an_error_and_has_no_trailer() {

@@ -107,3 +107,14 @@ async fn a_failed_renewal_makes_the_client_reconnect() {
         assert_eq!(status.code(), Code::Unavailable);
     }
 }
+
+#[tokio::test]
+async fn leases_are_listed_in_the_order_of_their_deadlines() {
+    let (node, service) = start();
+    for (id, ttl, now_s) in [(1, 30, 0), (2, 10, 0), (3, 5, 8)] {
+        node.log.log_time_ms.store(now_s * 1000, Ordering::Relaxed);
+        service.lease_grant(node.request(LeaseGrantRequest { id, ttl })).await.unwrap();
+    }
+    let listed = service.lease_leases(node.request(LeaseLeasesRequest {})).await.unwrap().into_inner().leases;
+    assert_eq!(listed, [2, 3, 1].map(|id| LeaseStatus { id }));
+}

@@ -17,6 +17,13 @@ impl KvReader {
         self.read_leases(|leases, _| leases.ids().collect())
     }
 
+    /// Returns the ids of all leases, in the order of their deadlines.
+    pub fn leases_by_deadline(&self) -> Vec<LeaseId> {
+        let mut leases: Vec<_> = self.read_leases(|leases, _| leases.deadlines().collect());
+        leases.sort_unstable();
+        leases.into_iter().map(|(_, id)| id).collect()
+    }
+
     /// Returns what the leader needs to decide whether to expire leases, or `None` if there are no leases.
     pub fn lease_expiry(&self) -> Option<LeaseExpiry> {
         self.read_leases(Leases::expiry)

@@ -269,6 +269,13 @@ impl Leases {
         self.granted.keys().copied()
     }
 
+    /// Returns the deadline and the id of each lease, in the order of the ids.
+    pub(crate) fn deadlines(&self) -> impl Iterator<Item = (LogTime, LeaseId)> {
+        self.granted
+            .iter()
+            .map(|(id, Lease { record, .. })| (deadline(record.start(self.leader), record.ttl_ms()), *id))
+    }
+
     pub(crate) fn first(&self) -> Option<LeaseId> {
         self.ids().next()
     }
