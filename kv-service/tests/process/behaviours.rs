@@ -193,13 +193,16 @@ async fn check_with_space_again(columns: &[Column<'_>]) {
 }
 
 async fn at_the_quota_only_writes_that_add_data_are_rejected(engine: &'static str) {
-    let (_cluster, access) = start_single_node(engine, &["--quota-mb=1"]).await;
+    let (mut cluster, access) = start_single_node(engine, &[]).await;
     let row = Row::new(&access).await;
     row.prepare(&KEYS_WITHOUT_SPACE).await;
-    // The second put exceeds the quota by more than the columns delete.
-    for filler in ["filler 1", "filler 2"] {
-        row.observer.put(filler, "v".repeat(600_000)).await.unwrap();
+    for (filler, bytes) in [("filler 1", 100_000), ("filler 2", 1_000_000)] {
+        row.observer.put(filler, "v".repeat(bytes)).await.unwrap();
     }
+    // The keys exceed the new quota by more than the columns delete.
+    cluster.kill_all();
+    cluster.node(1).flags.push("--quota-mb=1".to_owned());
+    cluster.start_all().await;
     let columns = row.columns(&access).await;
     join_all(columns.iter().map(async |column| {
         check_without_space(column).await;
@@ -211,6 +214,8 @@ async fn at_the_quota_only_writes_that_add_data_are_rejected(engine: &'static st
     }))
     .await;
     row.observer.delete("filler 1").await.unwrap();
+    let (claim, large) = ("a put that would cross the quota is rejected", "v".repeat(60_000));
+    join_all(columns.iter().map(|column| column.check_write(claim, "new", put(&large), Err(NoSpace)))).await;
     check_with_space_again(&columns).await;
     row.assert_all_cells_hold();
 }

@@ -21,12 +21,13 @@ async fn the_quota_rejects_growth_on_every_interface_until_keys_are_deleted(engi
     client.put("b", "v").await.unwrap();
     let session = ask(&node, "POST", "/v1/sessions", &[], "").json();
     let tag = [("Quorate-Session", session["session"].as_str().unwrap()), ("Quorate-Request", "1")];
-    // The write that reaches the quota can be retried.
+    // The write that reaches the quota can be retried. Each key counts as 65 bytes.
+    let rest = "v".repeat((1 << 20) - 900_001 - 3 * 65);
     for _ in 0..2 {
-        assert_eq!(ask(&node, "POST", "/v1/kv/c/append", &tag, &"v".repeat(200_000)).json()["version"], 1);
+        assert_eq!(ask(&node, "POST", "/v1/kv/c/append", &tag, &rest).json()["version"], 1);
     }
     let gauges = ["quorate_quota_bytes", "quorate_quota_used_bytes", "quorate_no_space"];
-    assert_eq!(gauges.map(|name| gauge(&cluster, 1, name)), [1 << 20, 1_100_001 + 3 * 65, 1]);
+    assert_eq!(gauges.map(|name| gauge(&cluster, 1, name)), [1 << 20, 1 << 20, 1]);
 
     let txn = Txn::new().then(Operation::put("d", "v"));
     let body = serde_json::to_string(&txn).unwrap();
@@ -37,7 +38,7 @@ async fn the_quota_rejects_growth_on_every_interface_until_keys_are_deleted(engi
     assert!(matches!(client.txn(txn).await, Err(ClientError::NoSpace { .. })));
     // Both wait for the new client's session, and then share a frame.
     let new = cluster.client(&[1]).await;
-    let (put, delete) = tokio::join!(new.put("d", "v"), new.delete("b"));
+    let (put, delete) = tokio::join!(new.put("d", "vv"), new.delete("b"));
     assert!(matches!(put, Err(ClientError::NoSpace { .. })) && delete.unwrap().deleted);
     assert_eq!(new.get("d").await.unwrap(), None);
 

@@ -75,6 +75,11 @@ impl Admin {
         self.backend.log.digest().await.map_err(Error::of_read)
     }
 
+    /// Stops reporting the quota as reached because of writes that it has rejected so far.
+    pub fn forget_rejected_writes(&self) {
+        self.space.set_rejected_at(None);
+    }
+
     /// Frees this node's unused disk space, and removes the history before the last compaction from its tables and
     /// snapshots. Returns once the files are compacted.
     ///

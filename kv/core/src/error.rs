@@ -25,7 +25,7 @@ pub enum Error {
     /// The request was denied, or a change of the users was rejected.
     #[error(transparent)]
     Auth(#[from] AuthError),
-    /// The write would exceed the quota, the index limit or the free disk space.
+    /// The write would exceed the quota, the index limit or the free disk space, or an alarm rejects it.
     #[error(transparent)]
     NoSpace(#[from] NoSpace),
     /// The node has reached a limit. The message names the limit.
@@ -95,12 +95,12 @@ pub enum Unknown {
     Abandoned(&'static str),
 }
 
-/// The reason why a write that adds data was not proposed.
+/// The limit of space, or the alarm, because of which a write was not proposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoSpace {
-    /// The keys and values have reached the quota.
+    /// The keys and values would exceed the quota.
     #[error(
-        "keys and values have reached the quota of {mb} MiB; delete keys, or restart the nodes with a larger --quota-mb"
+        "keys and values would exceed the quota of {mb} MiB; delete keys, or restart the nodes with a larger --quota-mb"
     )]
     Quota {
         /// The quota in MiB.
@@ -121,6 +121,9 @@ pub enum NoSpace {
         /// The remaining free space in MiB.
         mb: u64,
     },
+    /// An admin has raised an alarm.
+    #[error("an admin has raised the alarm {}; clear it with 'etcdctl alarm disarm'", .0.name())]
+    Raised(mvcc::AlarmKind),
 }
 
 impl Error {

@@ -112,11 +112,13 @@ impl Limit {
         LIMITS.map(|(limit, label, _)| (label, limit.count()))
     }
 
-    pub(crate) fn of_space(reason: NoSpace) -> Limit {
+    /// Reports the limit of space that has rejected a write.
+    pub(crate) fn report_space(reason: NoSpace) {
         match reason {
-            NoSpace::Quota { .. } => Limit::Quota,
-            NoSpace::Index { .. } => Limit::Index,
-            NoSpace::Disk { .. } => Limit::Disk,
+            NoSpace::Quota { .. } => Limit::Quota.report(),
+            NoSpace::Index { .. } => Limit::Index.report(),
+            NoSpace::Disk { .. } => Limit::Disk.report(),
+            NoSpace::Raised(_) => {}
         }
     }
 

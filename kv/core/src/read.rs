@@ -14,13 +14,13 @@ mod queue;
 mod ranges;
 mod txn;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use consensus_api::{Data, NodeId};
-use kv_api::mvcc::{EventPage, EventQuery, LeaseId, LeaseInfo, Op, Rejection, Reply};
+use kv_api::mvcc::{EventPage, EventQuery, LeaseId, LeaseInfo, MemberAlarm, Op, Rejection, Reply};
 use kv_api::protocol::Consistency;
 use kv_api::{CommandError, Item, KeyRange, KvLimits, Quantity, ScanPage, SessionId, SessionPage};
 use kv_machine::{KvError, KvReader, ScanLimits};
@@ -317,6 +317,16 @@ impl Reader {
     /// Returns the etcd client URL of each current member that has published one.
     pub fn client_urls(&self) -> BTreeMap<NodeId, String> {
         self.backend.kv.client_urls()
+    }
+
+    /// Returns the current members whose peer URL was given with `http`.
+    pub fn http_peers(&self) -> BTreeSet<NodeId> {
+        self.backend.kv.http_peers()
+    }
+
+    /// Returns the alarms that admins have raised.
+    pub fn alarms(&self) -> BTreeSet<MemberAlarm> {
+        self.backend.kv.alarms()
     }
 
     /// Looks up a lease, with its keys if `with_keys` is set. Returns `None` if the lease does not exist. After a

@@ -18,11 +18,13 @@ mod reclaim;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kv_api::mvcc::AlarmKind;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::backend::Backend;
 use crate::error::{BoxError, NoSpace};
+use crate::limit::Limit;
 use defragment::Defragmenter;
 
 pub use disk::{Disk, DiskSpace};
@@ -52,12 +54,23 @@ pub struct Usage {
 /// What a put, an append or a lease grant may add to the state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Growth {
-    pub(crate) adds_bytes: bool,
+    /// The bytes that count towards the quota.
+    pub(crate) bytes: u64,
     pub(crate) adds_key: bool,
 }
 
 impl Growth {
-    pub(crate) const NEW_KEY: Growth = Growth { adds_bytes: true, adds_key: true };
+    pub(crate) const NEW_KEY: Growth = Growth { bytes: 1, adds_key: true };
+
+    /// Returns the growth of both writes together.
+    pub(crate) fn and(self, other: Growth) -> Growth {
+        Growth { bytes: self.bytes + other.bytes, adds_key: self.adds_key || other.adds_key }
+    }
+
+    /// Returns the maximum growth of two branches, of which only one is executed.
+    pub(crate) fn or(self, other: Growth) -> Growth {
+        Growth { bytes: self.bytes.max(other.bytes), ..self.and(other) }
+    }
 }
 
 /// A node's space limits, and the latest measurement of its disk.
@@ -71,27 +84,39 @@ pub struct Space {
     pub disk: DiskSpace,
     /// Whether the disk has too little free space to accept puts.
     pub is_disk_full: bool,
+    /// The bytes in use when the quota last rejected a write. The quota counts as reached until fewer are in use.
+    pub rejected_at_bytes: Option<u64>,
+    /// The strictest alarm that an admin has raised.
+    pub alarm: Option<AlarmKind>,
 }
 
 impl Space {
-    /// Checks that a new key can be stored.
+    /// Checks that no limit is reached and no alarm is raised. Small writes may still fit into a quota that is reached.
     ///
     /// # Errors
     /// [`NoSpace`] names the limit that is reached.
     pub fn check(&self, usage: Usage) -> Result<(), NoSpace> {
+        if let Some(bytes) = self.quota_bytes
+            && self.rejected_at_bytes.is_some_and(|rejected| usage.items_bytes >= rejected)
+        {
+            return Err(NoSpace::Quota { mb: bytes >> 20 });
+        }
         self.check_growth(usage, Growth::NEW_KEY)
     }
 
     /// Checks that a write can be stored. A full disk rejects even a value that is smaller than the old value, because
     /// the log and the history keep both.
     pub(crate) fn check_growth(&self, usage: Usage, growth: Growth) -> Result<(), NoSpace> {
-        if let Some(bytes) = self.quota_bytes.filter(|bytes| growth.adds_bytes && usage.items_bytes >= *bytes) {
+        if let Some(bytes) = self.quota_bytes.filter(|bytes| growth.bytes > bytes.saturating_sub(usage.items_bytes)) {
             return Err(NoSpace::Quota { mb: bytes >> 20 });
         }
         if let Some(bytes) = self.index_bytes_max.filter(|bytes| growth.adds_key && usage.index_bytes > *bytes) {
             return Err(NoSpace::Index { mb: bytes >> 20 });
         }
-        if self.is_disk_full { Err(NoSpace::Disk { mb: self.disk.available_bytes >> 20 }) } else { Ok(()) }
+        if self.is_disk_full {
+            return Err(NoSpace::Disk { mb: self.disk.available_bytes >> 20 });
+        }
+        self.alarm.map_or(Ok(()), |kind| Err(NoSpace::Raised(kind)))
     }
 
     /// Records a measurement. A full disk accepts writes again only when it has somewhat more than the required free
@@ -152,7 +177,27 @@ impl SpaceMonitor {
     }
 
     pub(crate) fn space(&self) -> Space {
-        *self.latest.borrow()
+        let alarm = self.backend.kv.strictest_alarm();
+        Space { alarm, ..*self.latest.borrow() }
+    }
+
+    /// Checks that a write can be stored, and reports the limit that rejects it.
+    pub(crate) fn admit(&self, growth: Growth) -> Result<(), NoSpace> {
+        let usage = self.usage();
+        self.space().check_growth(usage, growth).inspect_err(|reason| {
+            Limit::report_space(*reason);
+            if let NoSpace::Quota { .. } = reason {
+                self.set_rejected_at(Some(usage.items_bytes));
+            }
+        })
+    }
+
+    /// Sets [`Space::rejected_at_bytes`]. The task that reclaims disk space has no use for it, so it is not woken.
+    pub(crate) fn set_rejected_at(&self, bytes: Option<u64>) {
+        self.latest.send_if_modified(|space| {
+            space.rejected_at_bytes = bytes;
+            false
+        });
     }
 
     pub(crate) fn usage(&self) -> Usage {
@@ -190,7 +235,11 @@ impl SpaceMonitor {
                 self.backend.kv.set_space_low(self.space().is_low());
                 pause = Duration::from_millis(self.space().free_bytes() / BYTES_PER_MS_MAX);
             }
-            warnings.log(&self.space(), self.usage());
+            let (space, usage) = (self.space(), self.usage());
+            if space.rejected_at_bytes > Some(usage.items_bytes) {
+                self.set_rejected_at(None);
+            }
+            warnings.log(&space, usage);
             tokio::time::sleep(pause.clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX)).await;
         }
     }

@@ -70,7 +70,7 @@ impl Status {
         self.space.usage()
     }
 
-    /// Checks that this node accepts new keys.
+    /// Checks that this node has reached no limit of space, and that no alarm is raised.
     ///
     /// # Errors
     /// [`NoSpace`] names the limit that is reached.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use etcd_proto::cluster_server::Cluster;
 use etcd_proto::{
-    MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, MemberPromoteRequest,
+    Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, MemberPromoteRequest,
     MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse, MemberUpdateRequest, MemberUpdateResponse,
 };
 use tonic::{Request, Response, Result};
@@ -42,11 +42,11 @@ impl Cluster for ClusterService {
     /// Adds a member, always as a learner. The node's own flags decide whether it then requests promotion to voter.
     async fn member_add(&self, request: Request<MemberAddRequest>) -> Result<Response<MemberAddResponse>> {
         let (client, request) = split(request);
-        let address = peer_address(&request.peer_ur_ls)?;
+        let (address, is_http) = peer_address(&request.peer_ur_ls)?;
         let members = members::change(&client, MemberCall::Add { address: address.clone() }).await?;
-        let added = members.iter().find(|member| member.peer_ur_ls == [members::peer_url(&address)]);
-        let added = added.ok_or_else(|| Error::Unknown("the members have changed again".to_owned()))?;
-        let member = Some(added.clone());
+        let id = member_at(&members, &address)?.id;
+        let members = members::record_scheme(&client, id, is_http).await;
+        let member = Some(member_at(&members, &address)?.clone());
         Ok(Response::new(MemberAddResponse { header: header(&self.store, 0), member, members }))
     }
 
@@ -58,8 +58,9 @@ impl Cluster for ClusterService {
 
     async fn member_update(&self, request: Request<MemberUpdateRequest>) -> Result<Response<MemberUpdateResponse>> {
         let (client, request) = split(request);
-        let change = MemberCall::Update { id: request.id, address: peer_address(&request.peer_ur_ls)? };
-        let members = members::change(&client, change).await?;
+        let (address, is_http) = peer_address(&request.peer_ur_ls)?;
+        members::change(&client, MemberCall::Update { id: request.id, address }).await?;
+        let members = members::record_scheme(&client, request.id, is_http).await;
         Ok(Response::new(MemberUpdateResponse { header: header(&self.store, 0), members }))
     }
 
@@ -70,14 +71,23 @@ impl Cluster for ClusterService {
     }
 }
 
-/// Returns the `host:port` of the only URL. The membership change validates the address itself.
-fn peer_address(urls: &[String]) -> Result<String, AdminError> {
+/// Finds the member that was just added with this `host:port`.
+fn member_at<'a>(members: &'a [Member], address: &str) -> Result<&'a Member, Error> {
+    let is_at = |member: &&Member| peer_address(&member.peer_ur_ls).is_ok_and(|(found, _)| found == address);
+    members.iter().find(is_at).ok_or_else(|| Error::Unknown("the members have changed again".to_owned()))
+}
+
+/// Returns the `host:port` of the only URL, and whether its scheme is `http`. The membership change validates the
+/// address itself.
+fn peer_address(urls: &[String]) -> Result<(String, bool), AdminError> {
     if urls.len() > 1 {
         let text = "several peerURLs are not supported; give one, with the address that the node advertises";
         return Err(Error::Unimplemented(text.to_owned()).into());
     }
     match urls.first().and_then(|url| url.split_once("://")) {
-        Some(("http" | "https", address)) if !address.contains(['/', '@', '?', '#']) => Ok(address.to_owned()),
+        Some((scheme @ ("http" | "https"), address)) if !address.contains(['/', '@', '?', '#']) => {
+            Ok((address.to_owned(), scheme == "http"))
+        }
         _ => Err(AdminError::InvalidUrls),
     }
 }

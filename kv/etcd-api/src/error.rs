@@ -5,9 +5,9 @@ mod admin;
 
 use consensus_api::RequestError;
 use kv_api::Quantity;
-use kv_api::mvcc::Rejection;
+use kv_api::mvcc::{AlarmKind, Rejection};
 use kv_api::protocol::ErrorCode;
-use kv_core::{AuthError, Unknown};
+use kv_core::{AuthError, NoSpace, Unknown};
 use tonic::{Code, Status};
 
 pub(crate) use admin::AdminError;
@@ -22,6 +22,8 @@ pub(crate) enum Error {
     RequestTooLarge,
     #[error("etcdserver: mvcc: database space exceeded")]
     NoSpace,
+    #[error("etcdserver: corrupt cluster")]
+    Corrupt,
     #[error("etcdserver: too many requests")]
     Busy,
     #[error("etcdserver: no leader")]
@@ -57,6 +59,7 @@ impl Error {
             Error::Invalid(_) | Error::RequestTooLarge | Error::Anonymous => Code::InvalidArgument,
             Error::NoSpace | Error::Busy => Code::ResourceExhausted,
             Error::NoLeader | Error::Stopping | Error::Unavailable(_) => Code::Unavailable,
+            Error::Corrupt => Code::DataLoss,
             Error::Unknown(_) => Code::Unknown,
             Error::Unimplemented(_) => Code::Unimplemented,
             Error::AuthFailed => Code::InvalidArgument,
@@ -82,7 +85,10 @@ fn rejection_status(rejection: &Rejection) -> (Code, String) {
         Rejection::LeaseNotFound => (Code::NotFound, "requested lease not found"),
         Rejection::LeaseExists => (Code::FailedPrecondition, "lease already exists"),
         Rejection::LeaseDenied => (Code::PermissionDenied, "permission denied"),
-        Rejection::TooManyLeases { .. } | Rejection::TooManyLeasesOfUser { .. } | Rejection::LeaseFull { .. } => {
+        Rejection::TooManyLeases { .. }
+        | Rejection::TooManyLeasesOfUser { .. }
+        | Rejection::LeaseFull { .. }
+        | Rejection::TooManyAlarms => {
             return (Code::ResourceExhausted, rejection.to_string());
         }
     };
@@ -107,6 +113,7 @@ impl From<kv_core::Error> for Error {
             }
             Core::Unknown(Unknown::Abandoned(reason)) => Error::Unknown(reason.to_owned()),
             Core::Unknown(unknown) => Error::Unknown(unknown.to_string()),
+            Core::NoSpace(NoSpace::Raised(AlarmKind::Corrupt)) => Error::Corrupt,
             Core::Partitioned(_) => Error::NoLeader,
             Core::Stopping(_) => Error::Stopping,
             Core::Unavailable(text) => Error::Unavailable(text),

@@ -1,5 +1,6 @@
-//! The Maintenance service. Each call is about the node that receives it, except MoveLeader.
+//! The Maintenance service. Each call is about the node that receives it, except MoveLeader and `Alarm`.
 
+mod alarms;
 mod trailer;
 
 use std::sync::Arc;
@@ -9,15 +10,15 @@ use bytes::Bytes;
 use consensus_api::{NodeId, Rejection};
 use etcd_proto::maintenance_server::Maintenance;
 use etcd_proto::{
-    AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse,
-    HashKvRequest, HashKvResponse, HashRequest, HashResponse, MoveLeaderRequest, MoveLeaderResponse, ResponseHeader,
-    SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse,
+    AlarmRequest, AlarmResponse, DefragmentRequest, DefragmentResponse, HashKvRequest, HashKvResponse, HashRequest,
+    HashResponse, MoveLeaderRequest, MoveLeaderResponse, ResponseHeader, SnapshotRequest, SnapshotResponse,
+    StatusRequest, StatusResponse,
 };
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tonic::{Request, Response, Result, Status};
 
 use crate::backend::split;
-use crate::convert::{enum_value, header, signed};
+use crate::convert::{header, signed};
 use crate::error::AdminError;
 use crate::{Client, ETCD_VERSION, Error, Need, Store};
 use trailer::Trailer;
@@ -49,8 +50,9 @@ impl MaintenanceService {
     async fn hash_at(&self, client: &Client, call: &str, revision: u64) -> Result<u32, AdminError> {
         let hash = client.administer(call, async { Ok(self.store.service.read().hash_at(revision).await?) }).await?;
         client.check_again(Need::CLUSTER_ADMIN)?;
-        // The cast keeps the lower half of the hash.
-        Ok(hash as u32)
+        // The cast keeps the lower half. Without the inversion, an empty store would have the hash zero, which clients
+        // cannot tell from a missing field.
+        Ok(!(hash as u32))
     }
 
     /// Creates a backup that includes every acknowledged write.
@@ -89,7 +91,6 @@ impl Maintenance for MaintenanceService {
         let (status, node) = (self.store.service.status(), self.store.node());
         let replica = status.replica();
         let no_leader = leader.as_ref().err().map(Error::to_string);
-        let no_space = status.check_space().is_err().then(|| format!("memberID:{} alarm:NOSPACE ", node.member_id));
         // As in etcd, the size is never zero, because clients divide by it.
         // New items are only in memory for a while, and a store in memory has no files.
         let in_use_bytes = status.usage().items_bytes.max(1);
@@ -103,31 +104,15 @@ impl Maintenance for MaintenanceService {
             raft_index: replica.engine.commit_index.0,
             raft_term: node.term,
             raft_applied_index: replica.applied_index.0,
-            errors: no_leader.into_iter().chain(no_space).collect(),
+            errors: no_leader.into_iter().chain(alarms::status_errors(&self.store)).collect(),
             is_learner: !replica.engine.membership.is_voter(replica.node),
         }))
     }
 
     async fn alarm(&self, request: Request<AlarmRequest>) -> Result<Response<AlarmResponse>> {
         let (client, request) = split(request);
-        let kind: AlarmType = enum_value("alarm", request.alarm)?;
-        let check_space = || self.store.service.status().check_space();
-        let is_listed = match enum_value("action", request.action)? {
-            AlarmAction::Get => {
-                client.authorize(Need::User).await.map(|()| check_space().is_err() && kind != AlarmType::Corrupt)?
-            }
-            AlarmAction::Deactivate => {
-                // An alarm clears by itself when its cause is gone, so only check that it is gone.
-                let disarm = async { check_space().map_err(|error| AdminError::Failed(error.to_string())) };
-                client.administer("disarm", disarm).await.map(|()| false)?
-            }
-            AlarmAction::Activate => {
-                let text = "the alarm action ACTIVATE is not supported; to reject puts, lower --quota-mb";
-                return Err(Error::Unimplemented(text.to_owned()).into());
-            }
-        };
-        let alarm = AlarmMember { member_id: self.store.node().member_id, alarm: AlarmType::Nospace.into() };
-        Ok(Response::new(AlarmResponse { header: self.header(), alarms: Vec::from_iter(is_listed.then_some(alarm)) }))
+        let alarms = alarms::execute(&client, request).await?;
+        Ok(Response::new(AlarmResponse { header: self.header(), alarms }))
     }
 
     async fn hash(&self, request: Request<HashRequest>) -> Result<Response<HashResponse>> {
@@ -149,7 +134,8 @@ impl Maintenance for MaintenanceService {
     async fn defragment(&self, request: Request<DefragmentRequest>) -> Result<Response<DefragmentResponse>> {
         let (client, _) = split(request);
         client.administer("Defragment", async { Ok(self.store.service.admin().defragment().await?) }).await?;
-        Ok(Response::new(DefragmentResponse { header: self.header() }))
+        // As in etcd, the response has no header.
+        Ok(Response::new(DefragmentResponse { header: None }))
     }
 
     async fn snapshot(&self, request: Request<SnapshotRequest>) -> Result<Response<Self::SnapshotStream>> {
@@ -199,6 +185,7 @@ mod tests {
             service.hash(node.request(HashRequest {})).await.unwrap().into_inner().hash
         };
         let put = Op::Put(Put { key: "k".into(), value: Some("v".into()), ..Put::default() });
+        assert_ne!(hash_after(Op::Txn(Txn::default())).await, 0);
         let first = hash_after(put.clone()).await;
         assert_eq!(hash_after(Op::Txn(Txn::default())).await, first);
         assert_ne!(hash_after(put).await, first);

@@ -85,4 +85,5 @@ pub use state::history::change_log::CHANGE_LOG_BYTES_DEFAULT;
 pub use state::history::retention::{HistoryRetention, HistoryUsage};
 pub use state::scan::ScanLimits;
 pub use tables::digest::digest_of;
+pub use tables::record::change_bytes;
 pub use tables::schema;

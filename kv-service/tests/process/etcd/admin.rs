@@ -90,7 +90,6 @@ async fn invalid_administration_gets_the_errors_of_etcd(engine: &'static str) {
         ("cluster/member/remove", json!({}), 5, "member not found"),
         ("cluster/member/remove", json!({"ID": 1}), 9, "the last voter cannot be removed"),
         ("maintenance/transfer-leadership", json!({}), 9, "bad leader transferee"),
-        ("maintenance/alarm", json!({"action": "ACTIVATE"}), 12, "ACTIVATE"),
     ] {
         assert_error(cluster.etcd(1), path, &body, code, words);
     }
@@ -172,11 +171,19 @@ async fn without_space_there_is_an_alarm_and_only_growth_is_rejected(engine: &'s
     let node = cluster.etcd(1);
     let alarms = || node.call("/v3/maintenance/alarm", &json!({}))["alarms"].take();
     let (key, disarm) = (json!({"key": base64("small")}), json!({"action": "DEACTIVATE", "alarm": "NOSPACE"}));
-    for (key, bytes) in [("small", 1), ("a", 600_000), ("b", 600_000)] {
-        assert_eq!(alarms(), Value::Null);
-        node.put(key, &"v".repeat(bytes)).await.unwrap();
-    }
-    assert_eq!(alarms(), json!([{"memberID": "1", "alarm": "NOSPACE"}]));
+    let put = async |key, bytes: usize| node.put(key, &"v".repeat(bytes)).await;
+    let raised = json!([{"memberID": "1", "alarm": "NOSPACE"}]);
+    put("small", 1).await.unwrap();
+    put("a", 600_000).await.unwrap();
+    assert_eq!(alarms(), Value::Null);
+    // A key counts as its length and 64 bytes.
+    let fitting_bytes = (1 << 20) - 600_001 - "smallab".len() - 3 * 64;
+    assert_eq!(put("b", fitting_bytes + 1).await.unwrap_err().code(), tonic::Code::ResourceExhausted);
+    assert_eq!(alarms(), raised);
+    node.call("/v3/maintenance/alarm", &disarm);
+    assert_eq!(alarms(), Value::Null);
+    put("b", fitting_bytes).await.unwrap();
+    assert_eq!(alarms(), raised);
     assert_eq!(status(node)["errors"], json!(["memberID:1 alarm:NOSPACE "]));
     let longer = json!({"key": base64("small"), "value": base64("vv")});
     let untaken_put = json!({"failure": [{"request_put": longer}]});
@@ -189,15 +196,53 @@ async fn without_space_there_is_an_alarm_and_only_growth_is_rejected(engine: &'s
     ] {
         assert_error(node, path, body, 8, "etcdserver: mvcc: database space exceeded");
     }
+    assert_error(node, "maintenance/alarm", &disarm, 9, "delete keys");
     assert_eq!(node.call("/v3/kv/range", &key)["count"], "1");
     node.call("/v3/kv/txn", &json!({"success": [{"request_range": key}, {"request_delete_range": key}]}));
     node.call("/v3/kv/compaction", &json!({"revision": 3}));
-    assert_error(node, "maintenance/alarm", &disarm, 9, "delete keys");
 
     node.call("/v3/kv/deleterange", &json!({"key": base64("a")}));
     assert_eq!(alarms(), Value::Null);
     node.call("/v3/maintenance/alarm", &disarm);
     node.call("/v3/kv/put", &key);
+}
+
+async fn an_alarm_holds_at_every_node_and_across_restarts_until_it_is_cleared(engine: &'static str) {
+    let mut cluster = Cluster::start_with_etcd(engine, 2, &PATIENT).await;
+    let (one, two, key) = (cluster.etcd(1), cluster.etcd(2), json!({"key": base64("k")}));
+    let alarm = |node: Endpoint, action: &str, kind: &str| {
+        node.call("/v3/maintenance/alarm", &json!({"action": action, "alarm": kind, "memberID": 7}))["alarms"].take()
+    };
+    let only = |kind: &str| json!([{"memberID": "7", "alarm": kind}]);
+    let get = |path: &str| ask(&two.address(), "GET", path, &[], "").status;
+    assert_eq!([alarm(one, "ACTIVATE", "NONE"), alarm(one, "ACTIVATE", "NOSPACE")], [Value::Null, only("NOSPACE")]);
+    cluster.kill_all();
+    cluster.start_all().await;
+    assert_eq!([alarm(two, "GET", "CORRUPT"), alarm(two, "GET", "NONE")], [Value::Null, only("NOSPACE")]);
+    assert_eq!(status(two)["errors"], json!(["memberID:7 alarm:NOSPACE "]));
+    assert_error(two, "kv/put", &key, 8, "etcdserver: mvcc: database space exceeded");
+    ask(&cluster.http(2), "PUT", "/v1/kv/k", &[], "v").into_error(507, "no_space");
+    two.call("/v3/kv/deleterange", &key);
+    assert_eq!(["/health", "/health?exclude=NOSPACE", "/readyz"].map(get), [503, 200, 200]);
+
+    alarm(two, "ACTIVATE", "CORRUPT");
+    assert_error(two, "kv/deleterange", &key, 15, "etcdserver: corrupt cluster");
+    two.call("/v3/kv/range", &key);
+    assert_eq!(get("/readyz"), 503);
+    for kind in ["NOSPACE", "CORRUPT"] {
+        assert_eq!([alarm(one, "DEACTIVATE", kind), alarm(two, "DEACTIVATE", kind)], [only(kind), Value::Null]);
+    }
+    two.call("/v3/kv/put", &key);
+}
+
+async fn a_peer_url_comes_back_as_it_was_given(engine: &'static str) {
+    let cluster = Cluster::start_with_etcd(engine, 1, &PATIENT).await;
+    for (call, url) in [("add", "http://127.0.0.1:9"), ("update", "https://127.0.0.1:9"), ("update", "http://[::1]:9")]
+    {
+        let changed = cluster.etcd(1).call(&format!("/v3/cluster/member/{call}"), &json!({"ID": 2, "peerURLs": [url]}));
+        assert_eq!(changed["members"][1]["peerURLs"], json!([url]));
+        assert_eq!(members(cluster.etcd(1)), changed["members"]);
+    }
 }
 
 async fn administration_needs_the_admin_role_and_is_audited(engine: &'static str) {
@@ -266,6 +311,8 @@ async fn quepaxa_names_a_leader_exactly_while_it_has_a_quorum() {
 with_each_engine!(
     a_backup_after_a_compaction_and_a_defragmentation_lacks_the_deleted_values,
     an_idle_node_frees_the_space_of_compacted_values,
+    an_alarm_holds_at_every_node_and_across_restarts_until_it_is_cleared,
+    a_peer_url_comes_back_as_it_was_given,
     a_node_without_the_flag_withdraws_its_url_and_serves_stale_reads_without_a_quorum;
     except_quepaxa: [
         invalid_administration_gets_the_errors_of_etcd,

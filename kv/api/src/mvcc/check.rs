@@ -32,7 +32,11 @@ impl Command {
         match self {
             Command::Op(op) | Command::UserOp { op, .. } => op.check(limits),
             Command::Publish { .. } => Rejection::check_size(Quantity::ValueBytes, self.bytes(), URL_BYTES_MAX),
-            Command::Compact { .. } | Command::Lease(_) | Command::UserLease { .. } => Ok(()),
+            Command::Compact { .. }
+            | Command::Lease(_)
+            | Command::UserLease { .. }
+            | Command::SetPeerScheme { .. }
+            | Command::SetAlarm { .. } => Ok(()),
         }
     }
 }

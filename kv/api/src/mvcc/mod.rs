@@ -1,6 +1,7 @@
 //! The multi-version view of the store, with the rules of etcd's v3 API: ranges at older revisions, nested
 //! transactions, compaction and leases. It shares its keys and revisions with the other commands.
 
+mod alarm;
 mod check;
 mod event;
 mod lease;
@@ -12,6 +13,7 @@ mod user;
 use consensus_api::NodeId;
 use serde::{Deserialize, Serialize};
 
+pub use alarm::{ALARMS_MAX, AlarmKind, MemberAlarm};
 pub use check::TXN_PARTS_MAX;
 pub use event::{Event, EventPage, EventQuery};
 pub use lease::{LEASE_TTL_S_MAX, LEASE_TTL_S_MIN, LeaseCommand, LeaseId, LeaseInfo};
@@ -53,5 +55,19 @@ pub enum Command {
         user: u32,
         /// The command to execute.
         command: LeaseCommand,
+    },
+    /// Records the scheme of a member's peer URL. It has no effect on how the peers connect.
+    SetPeerScheme {
+        /// The member that the URL belongs to.
+        node: NodeId,
+        /// Whether the scheme is `http` instead of `https`.
+        is_http: bool,
+    },
+    /// Raises or clears an alarm. The state machine only records it; each node rejects the writes that it receives.
+    SetAlarm {
+        /// The alarm to change.
+        alarm: MemberAlarm,
+        /// Whether the alarm is raised afterwards.
+        is_raised: bool,
     },
 }

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::ALARMS_MAX;
 use crate::{Quantity, ScanItem};
 
 /// The reply to a successful command or read.
@@ -111,4 +112,7 @@ pub enum Rejection {
         /// The maximum number of leases for one user.
         max: u64,
     },
+    /// The cluster has [`ALARMS_MAX`] alarms.
+    #[error("the cluster has reached its limit of {ALARMS_MAX} alarms; clear some with 'etcdctl alarm disarm'")]
+    TooManyAlarms,
 }

@@ -22,7 +22,11 @@ impl Command {
         match self {
             Command::Op(op) | Command::UserOp { op, .. } => op.bytes(),
             Command::Publish { client_url, .. } => client_url.as_ref().map_or(0, String::len),
-            Command::Compact { .. } | Command::Lease(_) | Command::UserLease { .. } => 0,
+            Command::Compact { .. }
+            | Command::Lease(_)
+            | Command::UserLease { .. }
+            | Command::SetPeerScheme { .. }
+            | Command::SetAlarm { .. } => 0,
         }
     }
 
@@ -36,7 +40,11 @@ impl Command {
             Command::Op(op) => op.work_bytes_max(),
             Command::UserOp { op, .. } => op.work_bytes_max() + op.leases().len() * LEASE_CHECK_WORK_BYTES,
             Command::UserLease { .. } => LEASE_CHECK_WORK_BYTES,
-            Command::Compact { .. } | Command::Lease(_) | Command::Publish { .. } => 0,
+            Command::Compact { .. }
+            | Command::Lease(_)
+            | Command::Publish { .. }
+            | Command::SetPeerScheme { .. }
+            | Command::SetAlarm { .. } => 0,
         };
         bytes.min(BATCH_WRITTEN_BYTES_MAX)
     }
@@ -48,7 +56,10 @@ impl Command {
             Command::Lease(command) | Command::UserLease { command, .. } => {
                 matches!(command, LeaseCommand::Grant { .. })
             }
-            Command::Compact { .. } | Command::Publish { .. } => false,
+            Command::Compact { .. }
+            | Command::Publish { .. }
+            | Command::SetPeerScheme { .. }
+            | Command::SetAlarm { .. } => false,
         }
     }
 }

@@ -107,7 +107,7 @@ fn gauges(counts: &Counts) -> [(&'static str, &'static str, u64); 9] {
         ("quorate_quota_used_bytes", "The size of all keys and values", counts.usage.items_bytes),
         (
             "quorate_no_space",
-            "1 while new keys are rejected for lack of space",
+            "1 while a limit of space is reached or an alarm is raised",
             counts.space.check(counts.usage).is_err().into(),
         ),
         (

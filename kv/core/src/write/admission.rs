@@ -2,9 +2,10 @@
 //!
 //! | limit | rejects |
 //! | --- | --- |
-//! | the quota | a new key, a longer value, a lease |
+//! | the quota | a new key or a longer value that would exceed it; a lease once no byte is free |
 //! | the index | a new key |
-//! | a full disk | every put, append and lease |
+//! | a full disk, or the alarm NOSPACE | every put, append and lease |
+//! | the alarm CORRUPT | also every delete, compaction and revocation |
 //!
 //! Each request is checked on its own, so that a put cannot fail the deletes in its batch. Both branches of a
 //! transaction are checked. A duplicate passes if the cluster holds its reply: it adds no data, and a rejection would
@@ -12,13 +13,13 @@
 //! batch is submitted, after one read barrier for the whole batch.
 
 use consensus_api::Data;
-use kv_api::mvcc::{self, Op};
+use kv_api::mvcc::{self, AlarmKind, LeaseCommand, Op};
 use kv_api::{Command, Operation, Request, SessionTag};
+use kv_machine::change_bytes;
 
 use super::Writer;
 use crate::auth::{Need, Principal};
 use crate::error::{Error, NoSpace};
-use crate::limit::Limit;
 use crate::space::Growth;
 
 /// A request that has passed admission. Only such requests can be proposed.
@@ -48,7 +49,7 @@ impl Admitted {
 }
 
 impl Writer {
-    /// Checks a request against the size and space limits. This waits only if a space limit is reached and the state
+    /// Checks a request against the size and space limits. This waits only if a space limit is near and the state
     /// machine is locked.
     ///
     /// # Errors
@@ -88,14 +89,24 @@ impl Writer {
         Ok(Admitted(request, None))
     }
 
+    /// Returns false if the command passes even if all its keys are new. This reads no key.
     fn may_lack_space(&self, command: &Command) -> bool {
-        command.may_create_key() && self.space.space().check(self.space.usage()).is_err()
+        let space = self.space.space();
+        if command.may_create_key() {
+            space.check_growth(self.space.usage(), growth_of(command, |_| None)).is_err()
+        } else {
+            space.alarm == Some(AlarmKind::Corrupt) && may_change_data(command)
+        }
     }
 
     async fn check_space(&self, request: &Request) -> Result<(), Error> {
-        let growth = self.growth(&request.command).await?;
-        let checked = self.space.space().check_growth(self.space.usage(), growth);
-        Ok(checked.inspect_err(|reason| Limit::of_space(*reason).report())?)
+        if self.space.space().alarm == Some(AlarmKind::Corrupt) {
+            return Err(NoSpace::Raised(AlarmKind::Corrupt).into());
+        }
+        if request.command.may_create_key() {
+            self.space.admit(self.growth(&request.command).await?)?;
+        }
+        Ok(())
     }
 
     async fn growth(&self, command: &Command) -> Result<Growth, Error> {
@@ -127,49 +138,70 @@ enum Value<'a> {
     Kept,
 }
 
-/// Compares the puts and appends of a command with the sizes of the current values.
+/// Compares the puts and appends of a command with the sizes of the current values. A shorter value or a delete does
+/// not make up for another write.
 fn growth_of(command: &Command, mut value_bytes: impl FnMut(&[u8]) -> Option<usize>) -> Growth {
-    let mut growth = Growth::default();
-    let mut add = |key: &Data, value: Value<'_>| {
+    let mut of = |key: &Data, value: Value<'_>| {
         let current_bytes = value_bytes(key);
-        growth.adds_key |= current_bytes.is_none();
-        growth.adds_bytes |= current_bytes.is_none_or(|current_bytes| match value {
-            Value::Replaced(value) => value.len() > current_bytes,
-            Value::Appended(suffix) => !suffix.is_empty(),
-            Value::Kept => false,
-        });
+        let added_bytes = match value {
+            Value::Replaced(value) => value.len().saturating_sub(current_bytes.unwrap_or(0)),
+            Value::Appended(suffix) => suffix.len(),
+            Value::Kept => 0,
+        };
+        let adds_key = current_bytes.is_none();
+        Growth { bytes: if adds_key { change_bytes(key, added_bytes) } else { added_bytes } as u64, adds_key }
     };
     match command {
-        Command::Put { key, value, .. } | Command::PutEphemeral { key, value, .. } => add(key, Value::Replaced(value)),
-        Command::Append { key, suffix, .. } => add(key, Value::Appended(suffix)),
-        Command::Txn(txn) => txn.then.iter().chain(&txn.otherwise).for_each(|operation| match operation {
-            Operation::Put { key, value } | Operation::PutEphemeral { key, value } => add(key, Value::Replaced(value)),
-            Operation::Append { key, suffix } => add(key, Value::Appended(suffix)),
-            Operation::Get { .. } | Operation::Scan { .. } | Operation::Delete { .. } => {}
+        Command::Put { key, value, .. } | Command::PutEphemeral { key, value, .. } => of(key, Value::Replaced(value)),
+        Command::Append { key, suffix, .. } => of(key, Value::Appended(suffix)),
+        Command::Txn(txn) => growth_of_branches(&txn.then, &txn.otherwise, |operation| match operation {
+            Operation::Put { key, value } | Operation::PutEphemeral { key, value } => of(key, Value::Replaced(value)),
+            Operation::Append { key, suffix } => of(key, Value::Appended(suffix)),
+            Operation::Get { .. } | Operation::Scan { .. } | Operation::Delete { .. } => Growth::default(),
         }),
-        Command::Mvcc(command) => match &**command {
+        Command::Mvcc(mvcc) => match &**mvcc {
             mvcc::Command::Op(op) | mvcc::Command::UserOp { op, .. } => {
-                for_each_put(op, &mut |put| add(&put.key, put.value.as_ref().map_or(Value::Kept, Value::Replaced)))
+                growth_of_op(op, &mut |put| of(&put.key, put.value.as_ref().map_or(Value::Kept, Value::Replaced)))
             }
-            // As in etcd, a lease counts as data.
-            mvcc::Command::Lease(command) | mvcc::Command::UserLease { command, .. } => {
-                growth.adds_bytes = matches!(command, mvcc::LeaseCommand::Grant { .. });
-            }
-            mvcc::Command::Compact { .. } | mvcc::Command::Publish { .. } => {}
+            // As in etcd, a new lease needs free space.
+            _ => Growth { bytes: command.may_create_key().into(), adds_key: false },
         },
         Command::Delete { .. }
         | Command::OpenSession { .. }
         | Command::KeepAlive { .. }
-        | Command::CloseSession { .. } => {}
+        | Command::CloseSession { .. } => Growth::default(),
     }
-    growth
 }
 
-/// Visits the puts in all branches of an operation.
-fn for_each_put(op: &Op, visit: &mut impl FnMut(&mvcc::Put)) {
+fn growth_of_op(op: &Op, of_put: &mut impl FnMut(&mvcc::Put) -> Growth) -> Growth {
     match op {
-        Op::Put(put) => visit(put),
-        Op::Txn(txn) => txn.then.iter().chain(&txn.otherwise).for_each(|op| for_each_put(op, visit)),
-        Op::Range(_) | Op::DeleteRange(_) => {}
+        Op::Put(put) => of_put(put),
+        Op::Txn(txn) => growth_of_branches(&txn.then, &txn.otherwise, |op| growth_of_op(op, of_put)),
+        Op::Range(_) | Op::DeleteRange(_) => Growth::default(),
+    }
+}
+
+fn growth_of_branches<O>(then: &[O], otherwise: &[O], mut of: impl FnMut(&O) -> Growth) -> Growth {
+    let mut of_branch = |branch: &[O]| branch.iter().map(&mut of).fold(Growth::default(), Growth::and);
+    of_branch(then).or(of_branch(otherwise))
+}
+
+/// Returns whether the command may change keys, their history or leases, other than by a renewal or an expiry.
+fn may_change_data(command: &Command) -> bool {
+    match command {
+        Command::Put { .. } | Command::PutEphemeral { .. } | Command::Append { .. } | Command::Delete { .. } => true,
+        Command::Txn(txn) => (txn.then.iter().chain(&txn.otherwise))
+            .any(|operation| !matches!(operation, Operation::Get { .. } | Operation::Scan { .. })),
+        Command::Mvcc(command) => match &**command {
+            mvcc::Command::Op(op) | mvcc::Command::UserOp { op, .. } => op.may_write(),
+            mvcc::Command::Lease(command) | mvcc::Command::UserLease { command, .. } => {
+                matches!(command, LeaseCommand::Grant { .. } | LeaseCommand::Revoke { .. })
+            }
+            mvcc::Command::Compact { .. } => true,
+            mvcc::Command::Publish { .. } | mvcc::Command::SetPeerScheme { .. } | mvcc::Command::SetAlarm { .. } => {
+                false
+            }
+        },
+        Command::OpenSession { .. } | Command::KeepAlive { .. } | Command::CloseSession { .. } => false,
     }
 }

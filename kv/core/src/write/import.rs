@@ -13,7 +13,7 @@ use super::Writer;
 use crate::auth::{ATTEMPTS_MAX, Need, Permissions, Principal};
 use crate::error::{AuthError, Error, Unknown};
 use crate::limit::Limit;
-use crate::space::Usage;
+use crate::space::{Growth, Usage};
 
 impl Writer {
     /// Executes a step of an import, for an admin of the cluster. It is safe to repeat a step after any error.
@@ -51,8 +51,8 @@ impl Writer {
         let bytes = tokio::task::spawn_blocking(move || kv.import_bytes(id)).await.map_err(|_| Error::stopping())?;
         let bytes = bytes.map_err(|error| self.backend.machine_error(error))?;
         let Some((items_bytes, index_bytes)) = bytes else { return Ok(()) };
-        let checked = self.space.space().check(Usage { items_bytes, index_bytes });
-        Ok(checked.inspect_err(|reason| Limit::of_space(*reason).report())?)
+        let checked = self.space.space().check_growth(Usage { items_bytes, index_bytes }, Growth::NEW_KEY);
+        Ok(checked.inspect_err(|reason| Limit::report_space(*reason))?)
     }
 }
 

@@ -42,7 +42,11 @@ impl MvccWriter {
         match &command {
             Command::Compact { revision } => return Box::pin(self.compact(principal, *revision)).await,
             Command::Op(op) | Command::UserOp { op, .. } => op.check(&self.writer.backend.settings.limits)?,
-            Command::Lease(_) | Command::UserLease { .. } | Command::Publish { .. } => {}
+            Command::Lease(_)
+            | Command::UserLease { .. }
+            | Command::Publish { .. }
+            | Command::SetPeerScheme { .. }
+            | Command::SetAlarm { .. } => {}
         }
         self.submit(principal, &command).await
     }

@@ -82,7 +82,62 @@ async fn each_limit_rejects_only_what_would_exceed_it() {
 }
 
 #[tokio::test]
-async fn a_duplicate_passes_a_limit_that_its_first_copy_has_reached() {
+async fn a_write_that_would_cross_the_quota_is_rejected_and_the_quota_counts_as_reached_until_a_delete() {
+    let service = with_old_key(&FakeLog::alone()).await;
+    let quota_bytes = service.space.usage().items_bytes + 100;
+    service.space.latest.send_modify(|space| space.quota_bytes = Some(quota_bytes));
+    let (no_space, value) = (NoSpace::Quota { mb: 0 }, "v".repeat(30));
+    let one = |key: &'static str| Operation::put(key, value.clone());
+    assert_eq!(service.status().check_space(), Ok(()));
+    // A new key counts with its own length and 64 bytes.
+    for (command, fits) in [
+        (put("new", 33), true),
+        (put("new", 34), false),
+        (put("old", 103), true),
+        (put("old", 104), false),
+        (Command::Txn(Txn::new().then(one("a")).otherwise(one("b"))), true),
+        (Command::Txn(Txn::new().then(one("a")).then(one("b"))), false),
+    ] {
+        let expected = if fits { Ok(()) } else { Err(no_space.into()) };
+        assert_eq!(admission_of(&service, command.clone()).await, expected, "{command:?}");
+    }
+    assert_eq!(service.status().check_space(), Err(no_space));
+    service.write().execute(&anonymous(), put("old", 2).into(), TIMEOUT).await.unwrap();
+    assert_eq!(service.status().check_space(), Ok(()));
+}
+
+#[tokio::test]
+async fn an_alarm_rejects_the_writes_of_every_api() {
+    use mvcc::AlarmKind::{Corrupt, NoSpace as Full};
+
+    let lease = |command| Command::from(mvcc::Command::Lease(command));
+    for kind in [Full, Corrupt] {
+        let service = with_old_key(&FakeLog::alone()).await;
+        let set = |is_raised| mvcc::Command::SetAlarm { alarm: mvcc::MemberAlarm { kind, member: 0 }, is_raised };
+        service.write().propose_own_mvcc(set(true)).await.unwrap();
+        // Each command comes with the mildest alarm that rejects it.
+        for (command, rejected_from) in [
+            (put("old", 1), Some(Full)),
+            (mvcc::Command::Op(mvcc_put("old", None)).into(), Some(Full)),
+            (lease(LeaseCommand::Grant { lease: LeaseId(1), ttl_s: 5 }), Some(Full)),
+            (Command::Delete { key: "old".into(), expect: Expect::Any }, Some(Corrupt)),
+            (Command::Txn(Txn::new().otherwise(Operation::delete("old"))), Some(Corrupt)),
+            (lease(LeaseCommand::Revoke { lease: LeaseId(1) }), Some(Corrupt)),
+            (mvcc::Command::Compact { revision: 1 }.into(), Some(Corrupt)),
+            (lease(LeaseCommand::Renew { lease: LeaseId(1) }), None),
+            (has_version(1), None),
+            (Command::open_session(1000), None),
+            (set(false).into(), None),
+        ] {
+            let is_rejected = rejected_from.is_some_and(|mildest| kind >= mildest);
+            let expected = if is_rejected { Err(NoSpace::Raised(kind).into()) } else { Ok(()) };
+            assert_eq!(admission_of(&service, command.clone()).await, expected, "{kind:?}, {command:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_duplicate_passes_a_limit_its_first_copy_has_reached() {
     let service = with_old_key(&FakeLog::alone()).await;
     let execute = async |request| service.write().execute(&anonymous(), request, TIMEOUT).await;
     let Ok(Reply::SessionOpened { session, .. }) = execute(Command::open_session(60_000).into()).await else {

@@ -4,6 +4,7 @@
 //! node supplies its store id when it joins.
 
 use consensus_api::{AppliedMembership, Member, MemberChange, Membership, NodeId, StoreId};
+use kv_api::mvcc::Command;
 use kv_core::Service;
 use tokio::time::Instant;
 
@@ -30,21 +31,30 @@ pub(super) enum MemberCall {
 }
 
 /// Returns the members that this node knows, in order of id. Clients recognize an unstarted member by its empty name.
-/// Peers use QUIC, but their URLs say `https`, because tools accept only etcd's schemes.
+/// Peers use QUIC, but tools accept only etcd's schemes. So a URL says `https`, unless it was given with `http`.
 pub(super) fn list(service: &Service) -> Vec<etcd_proto::Member> {
     let (membership, mut client_urls) = (service.status().replica().engine.membership, service.read().client_urls());
+    let http_peers = service.read().http_peers();
     let message = |(node, member): (&NodeId, &Member)| etcd_proto::Member {
         id: node.0,
         name: if member.store == StoreId::NONE { String::new() } else { format!("node{node}") },
-        peer_ur_ls: vec![peer_url(&member.address)],
+        peer_ur_ls: vec![format!("{}://{}", if http_peers.contains(node) { "http" } else { "https" }, member.address)],
         client_ur_ls: client_urls.remove(node).into_iter().collect(),
         is_learner: !membership.is_voter(*node),
     };
     membership.members.iter().map(message).collect()
 }
 
-pub(super) fn peer_url(address: &str) -> String {
-    format!("https://{address}")
+/// Records the scheme of the peer URL that a member was just given. Returns the members afterwards.
+pub(super) async fn record_scheme(client: &Client, id: u64, is_http: bool) -> Vec<etcd_proto::Member> {
+    let (service, node) = (&client.store.service, NodeId(id));
+    // The membership has changed already, and the scheme has no effect, so a failure must not fail the call.
+    if service.read().http_peers().contains(&node) != is_http
+        && let Err(error) = client.write(Command::SetPeerScheme { node, is_http }).await
+    {
+        tracing::warn!(%node, %error, "cannot record the scheme of the peer URL; repeat it with 'etcdctl member update'");
+    }
+    list(service)
 }
 
 /// Changes the membership. Returns the members once the change is in force at this node.

@@ -99,11 +99,16 @@ impl Server {
     }
 
     async fn health(&self, query: &str) -> Response<Body> {
-        let is_local = query.split('&').any(|parameter| parameter == "serializable=true");
-        let outcome = if is_local { Ok(()) } else { self.health.check(&self.store).await };
+        let has = |wanted: &str| query.split('&').any(|parameter| parameter == wanted);
+        let mut alarms = self.store.service.read().alarms().into_iter().map(|alarm| alarm.kind.name());
+        let outcome = match alarms.find(|name| !has(&format!("exclude={name}"))) {
+            Some(name) => Err(format!("ALARM {name}")),
+            None if has("serializable=true") => Ok(()),
+            None => self.health.check(&self.store).await.map_err(|error| error.to_string()),
+        };
         let (status, response) = match outcome {
             Ok(()) => (StatusCode::OK, json!({ "health": "true", "reason": "" })),
-            Err(error) => (StatusCode::SERVICE_UNAVAILABLE, json!({ "health": "false", "reason": error.to_string() })),
+            Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, json!({ "health": "false", "reason": reason })),
         };
         respond(status, JSON, whole(response.to_string()))
     }

@@ -5,6 +5,7 @@
 
 use http::header::{ACCEPT, VARY};
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
+use kv_api::mvcc::AlarmKind;
 use kv_core::metrics::Format;
 use tonic::Status;
 use tonic::body::Body;
@@ -89,6 +90,7 @@ impl Server {
 
     async fn run_check(&self, check: Check) -> Result<(), String> {
         match check {
+            Check::DataCorruption if self.is_marked_corrupt() => Err("alarm activated: CORRUPT".to_owned()),
             // A node serves this port only while it can read its tables, and stops serving when it finds damage.
             Check::DataCorruption | Check::SerializableRead => Ok(()),
             Check::LinearizableRead => self.health.check(&self.store).await.map_err(|error| error.to_string()),
@@ -98,6 +100,10 @@ impl Server {
                 if is_voter { Ok(()) } else { Err("this node is not a voter".to_owned()) }
             }
         }
+    }
+
+    fn is_marked_corrupt(&self) -> bool {
+        self.store.service.read().alarms().iter().any(|alarm| alarm.kind == AlarmKind::Corrupt)
     }
 
     /// Responds with the metrics of the HTTP port, and the main ones under etcd's names.

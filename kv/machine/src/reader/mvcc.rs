@@ -1,9 +1,9 @@
 //! Serves reads that do not go through the log. History that this node no longer has counts as compacted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use consensus_api::{Data, NodeId};
-use kv_api::mvcc::{EventPage, EventQuery, Op, Outcome, Range, Rejection, Reply};
+use kv_api::mvcc::{AlarmKind, EventPage, EventQuery, MemberAlarm, Op, Outcome, Range, Rejection, Reply};
 use kv_api::{KeyRange, KvLimits, ScanItem};
 
 use super::KvReader;
@@ -121,6 +121,21 @@ impl KvReader {
     /// Returns the etcd client URL of each current member that has published one.
     pub fn client_urls(&self) -> BTreeMap<NodeId, String> {
         self.store.summary(|summary| summary.mvcc.as_ref().map(|mvcc| mvcc.client_urls.clone())).unwrap_or_default()
+    }
+
+    /// Returns the current members whose peer URL was given with `http`.
+    pub fn http_peers(&self) -> BTreeSet<NodeId> {
+        self.store.summary(|summary| summary.mvcc.as_ref().map(|mvcc| mvcc.http_peers.clone())).unwrap_or_default()
+    }
+
+    /// Returns the alarms that admins have raised.
+    pub fn alarms(&self) -> BTreeSet<MemberAlarm> {
+        self.store.summary(|summary| summary.mvcc.as_ref().map(|mvcc| mvcc.alarms.clone())).unwrap_or_default()
+    }
+
+    /// Returns the kind of the raised alarm that rejects the most, if any alarm is raised.
+    pub fn strictest_alarm(&self) -> Option<AlarmKind> {
+        self.store.summary(|summary| summary.mvcc.as_ref()?.alarms.last().map(|alarm| alarm.kind))
     }
 
     /// Returns whether an mvcc command was ever applied. From then on, builds without these commands refuse the tables.

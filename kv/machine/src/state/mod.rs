@@ -20,10 +20,11 @@ mod threads;
 mod value_cache;
 pub(crate) mod write_queue;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use consensus_api::{AppliedMembership, LogTime, NodeId, TableRead};
+use kv_api::mvcc::MemberAlarm;
 use kv_api::{Change, Item, KeyRange};
 use serde::{Deserialize, Serialize};
 
@@ -117,6 +118,9 @@ pub(crate) struct MvccState {
     pub(crate) skips_first_revision: bool,
     /// The etcd client URL of each current member.
     pub(crate) client_urls: BTreeMap<NodeId, String>,
+    /// The current members whose peer URL was given with `http`.
+    pub(crate) http_peers: BTreeSet<NodeId>,
+    pub(crate) alarms: BTreeSet<MemberAlarm>,
 }
 
 #[derive(Debug)]
@@ -231,11 +235,16 @@ impl State {
         self.change_log.revision_from(number).unwrap_or(self.revision + 1)
     }
 
-    /// Sets the members, and drops the client URLs of former members.
+    pub(crate) fn is_member(&self, node: NodeId) -> bool {
+        self.membership.as_ref().is_some_and(|members| members.latest.contains(node))
+    }
+
+    /// Sets the members, and drops the URLs of former members.
     pub(crate) fn set_membership(&mut self, membership: Option<AppliedMembership>) {
         if let Some(mvcc) = &mut self.mvcc {
-            mvcc.client_urls
-                .retain(|node, _| membership.as_ref().is_some_and(|members| members.latest.contains(*node)));
+            let is_member = |node: &NodeId| membership.as_ref().is_some_and(|members| members.latest.contains(*node));
+            mvcc.client_urls.retain(|node, _| is_member(node));
+            mvcc.http_peers.retain(is_member);
         }
         self.membership = membership;
     }

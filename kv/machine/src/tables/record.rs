@@ -83,7 +83,7 @@ pub(crate) fn is_long(value_bytes: usize) -> bool {
 }
 
 /// Returns the size that a change is charged against byte limits.
-pub(crate) fn change_bytes(key: &[u8], value_bytes: usize) -> usize {
+pub fn change_bytes(key: &[u8], value_bytes: usize) -> usize {
     CHANGE_BYTES + key.len() + value_bytes
 }
 

@@ -8,7 +8,7 @@
 //!             "members"           →  membership
 //!             "duplicates"        →  the hedged commands that have taken effect, if any
 //!             "auth"              →  users and roles, once there have been any
-//!             "mvcc"              →  last compaction and client URLs, from the first mvcc command on
+//!             "mvcc"              →  last compaction, URLs and alarms, from the first mvcc command on
 //!             "import"          →  the progress of the last import, if any (see `import`)
 //!             "local/position"    →  index and ballot of the last applied entry
 //!             "local/change-log"  →  the first change of the gap-free log (see `change_log`)
@@ -50,7 +50,7 @@ pub const AUTH_KEY: &[u8] = b"auth";
 pub const POSITION_KEY: &[u8] = b"local/position";
 /// Holds the start of the change log.
 pub const HISTORY_KEY: &[u8] = b"local/change-log";
-/// Holds the last compaction and the client URLs.
+/// Holds the last compaction, the members' URLs and the alarms.
 pub const MVCC_KEY: &[u8] = b"mvcc";
 /// Holds the change number from which the tables have the previous item of every change.
 pub const PREVIOUS_KEY: &[u8] = b"local/previous";

@@ -226,7 +226,9 @@ impl Store {
             }
             mvcc::Command::Lease(command) => self.execute_lease(command, None),
             mvcc::Command::UserLease { user, command } => self.execute_lease(command, Some(*user)),
-            mvcc::Command::Publish { .. } => return Err(not_covered()),
+            mvcc::Command::Publish { .. } | mvcc::Command::SetPeerScheme { .. } | mvcc::Command::SetAlarm { .. } => {
+                return Err(not_covered());
+            }
         };
         Ok(Reply::Mvcc(Box::new(outcome.map(|outcome| mvcc::Reply { revision: self.keys.revision(), outcome }))))
     }

@@ -50,6 +50,8 @@ fn mvcc_command(command: &mvcc::Command) -> String {
         mvcc::Command::Lease(LeaseCommand::Revoke { lease }) => format!("revoke:{}", lease.0),
         mvcc::Command::Lease(LeaseCommand::Expire { leader, .. }) => format!("expire:{leader}"),
         mvcc::Command::Publish { node, .. } => format!("publish:{node}"),
+        mvcc::Command::SetPeerScheme { node, .. } => format!("peer-scheme:{node}"),
+        mvcc::Command::SetAlarm { alarm, .. } => format!("alarm:{}", alarm.kind.name()),
         mvcc::Command::UserOp { user, op } => format!("user{user}:{}", mvcc_command(&mvcc::Command::Op(op.clone()))),
         mvcc::Command::UserLease { user, command } => {
             format!("user{user}:{}", mvcc_command(&mvcc::Command::Lease(command.clone())))

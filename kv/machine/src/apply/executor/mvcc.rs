@@ -1,7 +1,9 @@
 //! Executes the commands of [`kv_api::mvcc`].
 
 use consensus_api::NodeId;
-use kv_api::mvcc::{Command, LEASE_CHECK_WORK_BYTES, LeaseCommand, Op, Outcome, Rejection, Reply};
+use kv_api::mvcc::{
+    ALARMS_MAX, Command, LEASE_CHECK_WORK_BYTES, LeaseCommand, MemberAlarm, Op, Outcome, Rejection, Reply,
+};
 use kv_api::{BATCH_RESULT_BYTES_MAX, KvLimits, Quantity};
 
 use super::{ExecuteError, Executor};
@@ -28,7 +30,9 @@ impl From<OpError> for ExecuteError {
 
 impl Executor<'_> {
     pub(super) fn stage_mvcc(&mut self, command: Command) -> Result<Reply, ExecuteError> {
-        if self.revision == 0 && !matches!(command, Command::Publish { .. }) {
+        let is_about_cluster =
+            matches!(command, Command::Publish { .. } | Command::SetPeerScheme { .. } | Command::SetAlarm { .. });
+        if self.revision == 0 && !is_about_cluster {
             let mut state = self.overlay.store().write();
             state.use_mvcc().skips_first_revision = true;
             (state.revision, self.revision) = (1, 1);
@@ -47,6 +51,8 @@ impl Executor<'_> {
                 self.execute_lease(command, Some(user))??
             }
             Command::Publish { node, client_url } => self.publish(node, client_url),
+            Command::SetPeerScheme { node, is_http } => self.set_peer_scheme(node, is_http),
+            Command::SetAlarm { alarm, is_raised } => self.set_alarm(alarm, is_raised)?,
         };
         Ok(Reply { revision: self.revision, outcome })
     }
@@ -88,12 +94,35 @@ impl Executor<'_> {
 
     fn publish(&mut self, node: NodeId, client_url: Option<String>) -> Outcome {
         let mut state = self.overlay.store().write();
-        let is_member = state.membership.as_ref().is_some_and(|members| members.latest.contains(node));
+        let is_member = state.is_member(node);
         let urls = &mut state.use_mvcc().client_urls;
         match client_url.filter(|_| is_member) {
             Some(url) => urls.insert(node, url),
             None => urls.remove(&node),
         };
         Outcome::Done
+    }
+
+    fn set_peer_scheme(&mut self, node: NodeId, is_http: bool) -> Outcome {
+        let mut state = self.overlay.store().write();
+        if is_http && state.is_member(node) {
+            state.use_mvcc().http_peers.insert(node);
+        } else {
+            state.use_mvcc().http_peers.remove(&node);
+        }
+        Outcome::Done
+    }
+
+    fn set_alarm(&mut self, alarm: MemberAlarm, is_raised: bool) -> Result<Outcome, Rejection> {
+        let mut state = self.overlay.store().write();
+        let alarms = &mut state.use_mvcc().alarms;
+        alarms.remove(&alarm);
+        if is_raised {
+            if alarms.len() >= ALARMS_MAX {
+                return Err(Rejection::TooManyAlarms);
+            }
+            alarms.insert(alarm);
+        }
+        Ok(Outcome::Done)
     }
 }

@@ -104,6 +104,33 @@ fn only_members_have_client_urls() {
 }
 
 #[test]
+fn only_members_have_a_peer_scheme() {
+    let mut kv = TestKv::new();
+    kv.machine.bootstrap(voters([1, 2, 3])).unwrap();
+    for (node, is_http) in [(1, true), (2, true), (3, true), (4, true), (2, false)] {
+        assert_eq!(run(&mut kv, Command::SetPeerScheme { node: NodeId(node), is_http }).unwrap().revision, 0);
+    }
+    assert_eq!(kv.reader().http_peers(), [NodeId(1), NodeId(3)].into());
+    assert_eq!(kv.change_members(membership(voters([1]).version + 1, &[1, 2])), "");
+    assert_eq!(kv.restart().reader().http_peers(), [NodeId(1)].into());
+}
+
+#[test]
+fn alarms_are_bounded_and_survive_a_restart() {
+    use kv_api::mvcc::{ALARMS_MAX, AlarmKind, MemberAlarm};
+
+    let mut kv = TestKv::new();
+    let mut set = |kind, member, is_raised| {
+        run(&mut kv, Command::SetAlarm { alarm: MemberAlarm { kind, member }, is_raised }).map(|reply| reply.revision)
+    };
+    assert!((0..ALARMS_MAX as u64).chain([0]).all(|member| set(AlarmKind::NoSpace, member, true) == Ok(0)));
+    assert_eq!(set(AlarmKind::Corrupt, 0, true), Err(Rejection::TooManyAlarms));
+    assert_eq!([set(AlarmKind::NoSpace, 7, false), set(AlarmKind::Corrupt, 0, true)], [Ok(0), Ok(0)]);
+    let reader = kv.restart().reader();
+    assert_eq!((reader.alarms().len(), reader.strictest_alarm()), (ALARMS_MAX, Some(AlarmKind::Corrupt)));
+}
+
+#[test]
 fn the_first_command_durably_marks_the_tables_and_enables_the_fast_path() {
     let mut kv = TestKv::with_memory((1 << 20, 1 << 20));
     let at = |index, op| [entry(index, payload(kv_machine::Command::from(Command::Op(op)).encode().unwrap()))];

@@ -190,7 +190,8 @@ async fn the_retry_of_a_write_that_has_reached_the_quota_gets_its_reply() {
     let client = served.client(PATIENCE).await;
     client.put("k", "").await.unwrap();
     served.log.outcomes.lock().push_back(Outcome::AppliedUnknown);
-    assert_eq!(client.append("k", "v".repeat(100)).await.unwrap().version, 2);
+    // The key counts as 65 bytes.
+    assert_eq!(client.append("k", "v".repeat(35)).await.unwrap().version, 2);
     assert!(matches!(client.append("k", "v").await, Err(ClientError::NoSpace { .. })));
 }
 
