@@ -52,6 +52,8 @@ fn value_files_are_rewritten_only_while_their_deleted_values_exceed_the_budget()
 fn the_number_of_value_files_follows_the_size_and_not_the_flushes() {
     let disk = Disk::default();
     let store = disk.open_store().unwrap();
+    // As in a node, this ends RocksDB's own collection, which would merge the files too.
+    store.check_space().unwrap();
     for number in 1..=100 {
         crate::table_damage::write_values(&store, [number]);
         store.collect_garbage(u64::MAX).unwrap();
