@@ -19,11 +19,15 @@ use crate::error::ServiceError;
 pub(crate) fn load(config: &NodeConfig) -> Result<Certificates, ServiceError> {
     let tls = match &config.tls_dir {
         Some(directory) => NodeTls::from_dir(directory)?,
-        None if config.insecure && !config.listen.ip().is_loopback() => {
+        None if config.insecure && (config.pods.is_some() || !config.listen.ip().is_loopback()) => {
             tracing::warn!(
                 "--insecure without --tls-dir: every host that reaches this node can act as a peer or an admin"
             );
-            dev_certs::insecure_node_tls(config.node)?
+            match &config.pods {
+                // A pod has no node id yet.
+                Some(pods) => dev_certs::insecure_host_tls(&pods.host())?,
+                None => dev_certs::insecure_node_tls(config.node)?,
+            }
         }
         None => dev_certs::node_tls(config.node, None)?,
     };
