@@ -1,12 +1,12 @@
 //! Decides who holds a certificate that TLS has verified.
 //!
-//! | the certificate                                         | as a peer                   | as a client        |
-//! | ------------------------------------------------------- | --------------------------- | ------------------ |
-//! | has a [`CertificateName`] of this cluster               | only the node that it names | whoever it names   |
-//! | has a name of another cluster, or several names         | rejected                    | ignored            |
-//! | is a host certificate for this node's or a member's host | any node at its hosts       | a node             |
-//! | is a host certificate for other hosts only              | see below                   | its common name    |
-//! | is any other certificate                                | rejected                    | its common name    |
+//! | the certificate                                          | as a peer                   | as a client      |
+//! | -------------------------------------------------------- | --------------------------- | ---------------- |
+//! | has a [`CertificateName`] of this cluster                | only the node that it names | the named holder |
+//! | has a name of another cluster, or several names          | rejected                    | ignored          |
+//! | is a host certificate for this node's or a member's host | any node at its hosts       | a node           |
+//! | is a host certificate for other hosts only               | see below                   | its common name  |
+//! | is any other certificate                                 | rejected                    | its common name  |
 //!
 //! An authority may also sign for hosts that have nothing to do with the cluster, so a host certificate alone does not
 //! make a node. But a node with an outdated membership must accept a leader that has joined since. A node's name or a
