@@ -13,7 +13,7 @@ use crate::record::decode;
 
 /// The data format that this build reads and writes. It covers everything in the directory, including the state
 /// machine's encoding.
-pub const FORMAT: u32 = 17;
+pub const FORMAT: u32 = 18;
 
 /// Returns whether a move to a new cluster has begun but not finished. To continue the move, open the store as
 /// `ident.owner`.

@@ -19,7 +19,7 @@ use super::manifest;
 use crate::error::StorageError;
 
 const MAGIC: &[u8; 8] = b"quorate\0";
-const VERSION: u32 = 7;
+const VERSION: u32 = 8;
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// Receives the bytes of the files, with their offset.

@@ -13,7 +13,7 @@ use crate::encoding::{DECODING_BYTES_MAX, SEPARATOR, decode, parts, payload_of, 
 use crate::{Format, Target};
 
 const MAGIC: &[u8] = b"quorate\0";
-const VERSION: u32 = 7;
+const VERSION: u32 = 8;
 
 /// Checks files that claim to be backups.
 pub static BACKUP: Target = Target {
