@@ -161,12 +161,15 @@ async fn the_audit_log_has_each_administrative_request_but_no_secret_and_no_forg
     let root = cluster.enable_auth().await;
     run_with_input(&mut cluster.kv(&["user", "add", "ada", "--password", "--token", &root, PATIENT]), "hidden words\n")
         .ok();
-    cluster.kv_as(&root, "user add x\"\nforged").fails(2, &["invalid user name"]);
+    cluster.kv_as(&root, "user add x\"\nforged").ok();
+    cluster.kv_as(&root, "user add x\"\nforged").fails(1, &[r#"the name 'x\"\nforged' is in use"#]);
+    assert!(cluster.kv_as(&root, "user list").ok().contains(r#"'x\"\nforged'"#));
     cluster.kv_as("hidden.words", "user list").fails(1, &["401"]);
     assert_eq!(ask(&cluster.http(1), "DELETE", "/v1/members/1?token=hidden", &[], "").status, 401);
     for line in [
         r#"who="token:root" from=127.0.0.1 action="POST /v1/auth: add user ada" outcome="ok" status=200"#,
-        r#"action="POST /v1/auth: add user x\"\nforged" outcome="failed" status=400"#,
+        r#"action="POST /v1/auth: add user 'x\\\"\\nforged'" outcome="ok" status=200"#,
+        r#"action="POST /v1/auth: add user 'x\\\"\\nforged'" outcome="failed" status=409"#,
         r#"who="token:?" from=127.0.0.1 action="GET /v1/users" outcome="denied""#,
         r#"who="anonymous" from=127.0.0.1 action="DELETE /v1/members/1" outcome="denied" status=401"#,
     ] {
