@@ -34,7 +34,7 @@ pub enum AuthError {
         /// The node in the certificate.
         node: NodeId,
     },
-    /// The user lacks this role. For a read or write, the scope is a prefix with at most the first 128 bytes of the key.
+    /// The user lacks this role. For a read or write, the scope holds at most the first 128 bytes of the key.
     #[error("permission denied: this needs the role {0}; ask an admin for 'kv-service user grant'")]
     MissingRole(Grant),
     /// The user's read grants together do not cover the whole range.
