@@ -146,7 +146,8 @@ impl Maintenance for MaintenanceService {
     async fn move_leader(&self, request: Request<MoveLeaderRequest>) -> Result<Response<MoveLeaderResponse>> {
         let (client, request) = split(request);
         move_leader(&client, request.target_id).await?;
-        Ok(Response::new(MoveLeaderResponse { header: self.header() }))
+        // As in etcd, the response has no header.
+        Ok(Response::new(MoveLeaderResponse { header: None }))
     }
 }
 
