@@ -90,7 +90,7 @@ help:
 	@echo "make test-long   the long tests: many seeds, model checking, faults at every step, a sample of the mutants"
 	@echo "make test-upgrade [PREVIOUS=git-ref]   roll this build into a cluster of an earlier one, and back"
 	@echo "make test-recovery   cut the power at every sync of 'kv-service recover'"
-	@echo "make test-etcd   install etcd and five of its clients; test them, 'etcdctl check perf' and random requests"
+	@echo "make test-etcd   install etcd and five of its clients; test them, 'etcdctl check perf', random requests and two clients' own suites"
 	@echo "make test-kubernetes [ENGINE=raft|paxos|quepaxa] [STEPS=names]   fetch Kubernetes' control plane, and run it on each engine"
 	@echo "make test-variation   test, draw and compare a variation of Raft in a crate outside the repository"
 	@echo "make test-features   build the library with each set of its features, and run a cluster with it"
@@ -178,6 +178,8 @@ test-etcd: deps
 	$(CARGO) test --release --workspace --test process -- --include-ignored --test-threads=1 --nocapture etcd:: \
 		$$(awk '/ is skipped; / { print "--skip", $$1 }' target/skipped-tests)
 	@sed -n '/^etcd::.* is skipped; /p' target/skipped-tests
+	$(BUILD) --bin kv-service
+	kv-service/tests/etcd-clients/suites.py
 
 # testing/kubernetes/README.md. All engines, unless one is chosen on the command line. The downloads come first, because the first
 # build takes minutes.
