@@ -38,8 +38,10 @@ FLAGS ?=
 # Published figures use `dist`.
 PROFILE ?= release
 
-# The only steps that `make test-kubernetes` runs, separated by spaces; by default it runs all.
+# The only steps that `make test-kubernetes` or `make test-pods` runs, separated by spaces; by default it runs all.
 STEPS ?=
+# A program that `make test-pods` tests instead of building one.
+KV_SERVICE ?=
 
 # The git ref of the build that `make test-upgrade` runs beside this one.
 PREVIOUS ?= 7f0783fa
@@ -92,6 +94,7 @@ help:
 	@echo "make test-recovery   cut the power at every sync of 'kv-service recover'"
 	@echo "make test-etcd   install etcd and five of its clients; test them, 'etcdctl check perf', random requests and two clients' own suites"
 	@echo "make test-kubernetes [ENGINE=raft|paxos|quepaxa] [STEPS=names]   fetch Kubernetes' control plane, and run it on each engine"
+	@echo "make test-pods [ENGINE=raft|paxos|quepaxa] [STEPS=names] [KV_SERVICE=path]   the Helm chart on a kubelet, and Compose; needs root"
 	@echo "make test-variation   test, draw and compare a variation of Raft in a crate outside the repository"
 	@echo "make test-features   build the library with each set of its features, and run a cluster with it"
 	@echo "make deb       a Debian package in target/debian; needs cargo-deb"
@@ -158,7 +161,7 @@ test-long-system: deps
 	$(FIND_SKIPPED_TESTS)
 	$(TEST) --workspace --no-fail-fast $(call SELECT,$(LONG_SYSTEM),$(SKIPPED))
 
-.PHONY: test-upgrade test-recovery test-etcd test-kubernetes deb
+.PHONY: test-upgrade test-recovery test-etcd test-kubernetes test-pods deb
 
 # This build comes first, because the previous one links its RocksDB.
 test-upgrade: deps
@@ -189,6 +192,13 @@ test-kubernetes: deps
 	$(if $(filter migration etcd,$(or $(STEPS),migration) $(ENGINE)),scripts/get-etcd)
 	$(BUILD) --bin kv-service
 	testing/kubernetes/run.py --engine $(ENGINE) $(STEPS)
+
+# testing/pods/README.md. All engines, unless one is chosen on the command line.
+test-pods: ENGINE = all
+test-pods: $(if $(KV_SERVICE),,deps)
+	scripts/get-kubernetes kube-scheduler kubelet kube-proxy kubectl coredns helm docker-compose
+	$(if $(KV_SERVICE),,$(BUILD) --bin kv-service)
+	testing/pods/run.py --engine $(ENGINE) $(KV_SERVICE:%=--kv-service '%') $(STEPS)
 
 # The library with each set of features but the default set. RocksDB may be compiled again.
 .PHONY: test-features

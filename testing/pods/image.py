@@ -1,0 +1,48 @@
+"""The images of the test. No registry is needed: debootstrap makes the base image."""
+
+import shutil
+
+import processes
+from page import ROOT
+
+# The name that docs/operations.md uses, and the default of the chart and of compose.yaml.
+NAMES = ("registry.example/quorate:0.1.0", "docker.io/library/quorate:latest")
+PAUSE = "registry.example/pause:latest"
+
+
+def make_base(base):
+    """Installs a minimal Debian 12 in the directory `base`, unless it exists. This needs the network."""
+    if base.exists():
+        return
+    mirrors = processes.run(["apt-get", "indextargets", "--format", "$(REPO_URI)", "Origin: Debian", "Label: Debian"])
+    partial = base.with_suffix(".partial")
+    shutil.rmtree(partial, ignore_errors=True)
+    processes.run(["debootstrap", "--variant=minbase", "bookworm", partial, *mirrors.split()[:1]], timeout_s=1200)
+    for unused in "var/cache/apt", "var/lib/apt/lists", "usr/share/doc", "usr/share/locale":
+        shutil.rmtree(partial / unused)
+    partial.rename(base)
+
+
+def buildah(*arguments):
+    return processes.run(["buildah", *arguments], timeout_s=600).strip()
+
+
+def build(kv_service, base, directory):
+    """Builds the Dockerfile's last stage around `kv_service`. Returns archives of it and of the pause image."""
+    container = buildah("from", "scratch")
+    buildah("add", "--quiet", container, base, "/")
+    buildah("config", "--env", "PATH=/usr/sbin:/usr/bin", container)
+    buildah("commit", "--quiet", container, "docker.io/library/debian:bookworm-slim")
+
+    stage = directory / "build-stage"
+    (stage / "usr/bin").mkdir(parents=True)
+    shutil.copy(kv_service, stage / "usr/bin/kv-service")
+    text = (ROOT / "Dockerfile").read_text()
+    (stage / "Dockerfile").write_text(text[text.rindex("\nFROM ") :])
+    buildah("build", "--isolation=chroot", "--pull-never", f"--build-context=build={stage}", f"--tag={NAMES[0]}", stage)
+    archives = directory / "quorate.tar", directory / "pause.tar"
+    buildah("push", "--quiet", NAMES[0], f"docker-archive:{archives[0]}:{NAMES[0]}")
+
+    buildah("config", "--entrypoint", '["sleep", "infinity"]', container)
+    buildah("commit", "--quiet", "--rm", container, f"docker-archive:{archives[1]}:{PAUSE}")
+    return archives
