@@ -285,10 +285,10 @@ fn a_truncated_or_corrupt_file_is_rejected_with_the_reason() {
         corrupted[at] ^= 0x20;
         error(&corrupted);
     }
-    for version in [6, 8] {
+    for version in [7, 9] {
         let mut other = file.clone();
         other[8] = version;
-        assert!(error(&other).contains(&format!("version {version}, but this build reads version 7; restore it with")));
+        assert!(error(&other).contains(&format!("version {version}, but this build reads version 8; restore it with")));
     }
     let mut longer = file.clone();
     longer.push(0);

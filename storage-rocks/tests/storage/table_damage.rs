@@ -147,7 +147,7 @@ fn a_snapshot_file_with_a_damaged_value_is_neither_accepted_nor_installed() {
     // An export would refuse to write this file.
     let (manifest, mut file) =
         (codec::encode(&(None::<consensus_api::ClusterId>, &taken)).unwrap(), b"quorate\0".to_vec());
-    file.extend(7_u32.to_le_bytes());
+    file.extend(8_u32.to_le_bytes());
     file.extend(u32::try_from(manifest.len()).unwrap().to_le_bytes());
     file.extend_from_slice(&manifest);
     file.extend_from_slice(&store.snapshots().read(taken.id, 0, 1 << 20).unwrap().unwrap());
