@@ -13,6 +13,9 @@ use crate::protocol::ErrorCode::{NoLeader, TransferFailed, VersionMismatch};
 const UNAVAILABLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The estimated time that a retry needs after a node has responded that it has no leader.
 const WITHOUT_WAITING: Duration = Duration::from_millis(400);
+/// The least time that must be left after the estimated end of another attempt. A response that took a millisecond says
+/// nothing about the scheduling of the next.
+const MARGIN_MIN: Duration = Duration::from_millis(50);
 
 /// The failures of a request so far.
 #[derive(Default)]
@@ -57,7 +60,7 @@ impl Failures {
     pub(super) fn can_retry(&self, delay: Duration, deadline: Instant) -> bool {
         let next = Instant::now() + delay;
         // Add a margin: a write that times out in flight has an unknown outcome.
-        let in_time = next + self.took + self.took / 4 < deadline;
+        let in_time = next + self.took + MARGIN_MIN.max(self.took / 4) < deadline;
         let available = self.unavailable_since.is_none_or(|since| next - since < UNAVAILABLE_TIMEOUT);
         in_time && available
     }
@@ -99,4 +102,16 @@ pub(super) fn on_lost_response(reason: String, retry: Retry, failures: &mut Fail
 pub(super) fn millis(duration: Duration) -> u64 {
     // Round to the nearest millisecond, because the time to a deadline is a few microseconds less than the timeout.
     u64::try_from((duration + Duration::from_micros(500)).as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_quick_rejection_is_not_requested_again_just_before_the_deadline() {
+        let failures = Failures { took: Duration::from_millis(1), ..Failures::default() };
+        let can_retry = |left_ms| failures.can_retry(Duration::ZERO, Instant::now() + Duration::from_millis(left_ms));
+        assert_eq!((can_retry(40), can_retry(60_000)), (false, true));
+    }
 }

@@ -123,9 +123,7 @@ async fn an_error_response_is_reported_rather_than_an_unreachable_node() {
     let node = FakeHttpNode::start(vec![Action::error(503, "no_quorum"); ROUNDS]).await;
     let closed = ClosedPort::new();
     let client = HttpClient::new([node.endpoint(), closed.endpoint()]).unwrap();
-    let options = WriteOptions { timeout: SHORT, ..WriteOptions::default() };
-    let error = client.put(b"k", "v".into(), options).await.unwrap_err();
-    assert_eq!(error.code(), Some(ErrorCode::NoQuorum));
+    assert_eq!(put(&client).await.unwrap_err().code(), Some(ErrorCode::NoQuorum));
 }
 
 #[tokio::test]
