@@ -1,6 +1,6 @@
 //! Derives the changes that a `POST /v1/members` request asks for.
 
-use consensus_api::{AppliedMembership, MemberChange, NodeId, Rejection, StoreId};
+use consensus_api::{AppliedMembership, Member, MemberChange, NodeId, Rejection, StoreId};
 use kv_api::protocol::{MemberRequest, check_address};
 use tokio::time::Instant;
 
@@ -24,7 +24,23 @@ impl Admin {
     ) -> Result<(), Error> {
         check_settings(&self.backend.settings, &request)?;
         let request = CheckedRequest::of(request)?;
+        if self.is_join_of_founder(&request) {
+            return Ok(());
+        }
         self.change_members(principal, deadline, |applied| request.changes(applied)).await
+    }
+
+    /// Returns whether the request comes from a founder that has missed the end of the bootstrap. It is a voter
+    /// already, and there may be no quorum until it has joined. Only a node that joins names its engine.
+    fn is_join_of_founder(&self, request: &CheckedRequest) -> bool {
+        let is_sender = |(node, member): (&NodeId, &Member)| {
+            (*node, Some(member.store), Some(&member.address))
+                == (request.node, request.store, request.body.address.as_ref())
+        };
+        request.body.engine.is_some()
+            && request.body.learner
+            && self.backend.settings.initial.founders.iter().any(|(node, member)| is_sender((node, member)))
+            && self.backend.log.status().engine.membership.members.iter().any(is_sender)
     }
 }
 

@@ -125,6 +125,19 @@ async fn the_response_to_an_added_member_contains_the_founders() {
 }
 
 #[tokio::test]
+async fn a_founder_that_joins_stays_a_voter_and_needs_no_change() {
+    let founders = cluster(&[]).post("/v1/members", FOUR).await.ok().json()["founders"].clone();
+    let (address, store) = (&founders[0]["address"], &founders[0]["store"]);
+    let (id, mut founder) = member(1);
+    (founder.address, founder.store) = (address.as_str().unwrap().to_owned(), StoreId(7));
+    let node = HttpFixture::among(KvLimits::default(), Membership::of_voters([(id, founder), member(2)]));
+    let engine = node.get("/v1/engine").await.ok().json()["first_engine"].clone();
+    let join = json!({"id": 1, "address": address, "store": store, "learner": true, "engine": engine});
+    assert_eq!(node.post("/v1/members", join.to_string()).await.ok().json()["founders"], founders);
+    assert_eq!((ids_by_role(&node), changes(&node)), ((vec![1, 2], vec![]), 0));
+}
+
+#[tokio::test]
 async fn a_repeated_request_changes_nothing_and_gets_the_same_response() {
     let node = cluster(&[]);
     let first = node.post("/v1/members", FOUR).await.ok().json();
