@@ -44,7 +44,7 @@ STEPS ?=
 KV_SERVICE ?=
 
 # The git ref of the build that `make test-upgrade` runs beside this one.
-PREVIOUS ?= 7f0783fa
+PREVIOUS ?= f3c374d6
 # The git ref of a build with an earlier data format and protocol, whose data `make test-upgrade` imports.
 OTHER_FORMAT ?= cfc0396f
 
