@@ -184,9 +184,9 @@ fn stop_error(error: StopError) -> ServiceError {
 /// leaves a set that has shrunk.
 async fn until_stopped(node: &Node, service: &Service, pod: Option<&Pod>, stop: &mut Stop) -> Result<(), ServiceError> {
     let mut failure = service.failure().subscribe();
-    let mut removal = std::pin::pin!(OptionFuture::from(pod.map(|pod| pod.until_removed(service))));
+    let mut obsolete = std::pin::pin!(OptionFuture::from(pod.map(|pod| pod.until_obsolete(service))));
     tokio::select! {
-        Some(()) = &mut removal, if pod.is_some() => Err(restart("this node was removed, but its pod belongs to the set")),
+        Some(reason) = &mut obsolete, if pod.is_some() => Err(restart(reason)),
         Ok(()) = failure.changed() => {
             let reason = failure.borrow().clone().unwrap_or_default();
             Err(ServiceError::Stopped { reason })
@@ -204,7 +204,7 @@ async fn until_stopped(node: &Node, service: &Service, pod: Option<&Pod>, stop: 
                 tokio::select! {
                     () = handing_over => {}
                     // A leader removes members until it stops, including itself.
-                    Some(()) = &mut removal, if pod.is_some() => {}
+                    Some(_) = &mut obsolete, if pod.is_some() => {}
                     again = stop.requested() => tracing::info!(reason = ?again, "stopping at once"),
                 }
             }

@@ -6,7 +6,7 @@
 //! | module | concern |
 //! | --- | --- |
 //! | [`names`] | the addresses of the pods, and their node ids |
-//! | [`kubernetes`] | the size of the set, and the record that its cluster was bootstrapped |
+//! | [`kubernetes`] | the size of the set, and the record of its cluster's id |
 //! | [`survey`] | what the other pods say about the cluster |
 //! | [`start`] | whether a pod bootstraps, joins, resumes or waits |
 //! | [`membership`] | leaving when the set shrinks, and returning after a removal |
@@ -52,6 +52,11 @@ impl PodsConfig {
         ];
         if let Some((flag, _)) = conflicts.iter().find(|(_, is_set)| *is_set) {
             return usage(format!("with --pods a node finds its id and its peers by itself; leave out --{flag}"));
+        }
+        if settings.write_quorum.is_some() {
+            return usage(
+                "a fixed write quorum can keep pods from replacing themselves; leave out --write-quorum".into(),
+            );
         }
         let Some(names) = settings.advertise.as_deref().and_then(PodNames::parse) else {
             return usage(format!(
@@ -114,15 +119,15 @@ impl Pod {
         }
     }
 
-    /// Returns whether the set is known to have had a cluster. A set of a fixed size keeps no such record.
-    async fn was_bootstrapped(&self) -> Result<bool, ApiError> {
+    /// Returns the recorded id of the set's cluster. A set of a fixed size keeps no such record.
+    async fn recorded_cluster(&self) -> Result<Option<String>, ApiError> {
         match &self.set {
-            Set::Fixed(_) => Ok(false),
-            Set::Kubernetes(api) => Ok(api.cluster_id().await?.is_some()),
+            Set::Fixed(_) => Ok(None),
+            Set::Kubernetes(api) => api.cluster_id().await,
         }
     }
 
-    /// Records that the set has a cluster, and retries until that succeeds.
+    /// Records the cluster as that of the set, and retries until that succeeds.
     pub(crate) async fn record(&self, cluster: ClusterId) {
         let Set::Kubernetes(api) = &self.set else { return };
         let mut warning = Warning::default();
@@ -169,6 +174,7 @@ mod tests {
         assert_eq!(PodsConfig::check(&good).unwrap().unwrap().host(), "db-2.db");
         for (settings, remedy) in [
             (Settings { id: Some(3), ..good.clone() }, "leave out --id"),
+            (Settings { write_quorum: Some(2), ..good.clone() }, "leave out --write-quorum"),
             (Settings { advertise: Some("db:7001".into()), ..good.clone() }, "--advertise quorate-0"),
             (Settings { insecure: None, ..good.clone() }, "--tls-dir"),
             (Settings { pods: Some("2".into()), ..good.clone() }, "between 3 and 32"),

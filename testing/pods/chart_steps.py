@@ -81,7 +81,7 @@ def reinstall(release):
 def scaling(release):
     first, uids = release.settle(3), release.uids()
     used = set(first)
-    with release.load.running(may_fail=True):
+    with release.load.running(may_fail=False):
         # The second time, pods 3 and 4 find the volumes of removed members.
         for size in 5, 3, 5, 3:
             release.shell(page.commands("Add or remove").replace("=5", f"={size}"))

@@ -1,7 +1,8 @@
 //! The three requests that a pod sends to Kubernetes' API server, with its service account.
 //!
-//! The size of the set is the scale of the StatefulSet. The ConfigMap `NAME-cluster` records that the set has
-//! bootstrapped a cluster: without that record, pods that have all lost their volumes would look like a new set.
+//! The size of the set is the scale of the StatefulSet. The ConfigMap `NAME-cluster` records the id of the set's
+//! cluster. Without that record, pods that have all lost their volumes would look like a new set, and volumes from before
+//! a restore would look like members.
 
 use std::error::Error;
 use std::path::Path;

@@ -2,52 +2,78 @@
 //!
 //! The leader removes the members beyond the size of the set, so a pod that is down leaves too. A pod that is stopped
 //! for that reason votes until it is removed, because the removal may need its vote. A size of zero only stops the
-//! cluster.
+//! cluster. A set of a fixed size removes no member, because its pods disagree while that size is changed.
 
 use std::time::Duration;
 
-use consensus_api::{NodeId, ReplicaStatus};
+use consensus_api::{ClusterId, NodeId, ReplicaStatus};
 use kv_client::protocol::MemberReply;
 use kv_core::Service;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
+use super::kubernetes::ApiError;
 use super::names::PodNames;
-use super::{POLL_INTERVAL, Pod, Warning};
+use super::{POLL_INTERVAL, Pod, Set, Warning};
 
 /// How long a pod that is stopped waits for its removal. Kubernetes kills a pod after 30 seconds by default.
 const LEAVE_TIME_MAX: Duration = Duration::from_secs(20);
+/// How long a surplus member stays, so that clients have left its pod. It covers the chart's pause before SIGTERM.
+const REMOVAL_DELAY: Duration = Duration::from_secs(6);
+const RECORD_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Pod {
-    /// Records the cluster, and removes members while this node leads. Completes once this node was removed although
-    /// its pod belongs to the set. The pod must then start again, and join as a new node.
-    pub(crate) async fn until_removed(&self, service: &Service) {
-        let duties = async { tokio::join!(self.record(service.settings().identity.cluster_id), self.shrink(service)) };
-        let removed = async {
-            loop {
-                sleep(POLL_INTERVAL).await;
-                if !is_in_contact(service)
-                    && let Ok(size) = self.size().await
-                    && self.names.ordinal < size
-                    && self.is_removed(service, size).await
-                {
-                    return;
-                }
-            }
-        };
+    /// Keeps the record of the cluster, and removes members while this node leads. Completes with the reason once the pod
+    /// must decide again how it starts.
+    pub(crate) async fn until_obsolete(&self, service: &Service) -> &'static str {
         tokio::select! {
-            _ = duties => {}
-            () = removed => {}
+            () = self.shrink(service) => unreachable!("the loop has no end"),
+            () = self.until_removed(service) => "this node was removed, but its pod belongs to the set",
+            () = self.until_replaced(service.settings().identity.cluster_id) => "the set has another cluster",
         }
     }
 
-    /// Waits for the removal of this node, if its pod is stopped because the set has shrunk.
+    async fn until_removed(&self, service: &Service) {
+        let (status, mut warning) = (service.status(), Warning::default());
+        loop {
+            sleep(POLL_INTERVAL).await;
+            if is_in_contact(service) {
+                continue;
+            }
+            let Ok(size) = self.size().await else { continue };
+            if self.names.ordinal < size && self.is_removed(service, size).await {
+                return;
+            }
+            let members = status.members(&status.replica().engine);
+            let last = members.iter().filter_map(|member| self.names.ordinal_of(&member.address)).max();
+            if let Some(last) = last.filter(|last| self.names.ordinal < size && *last >= size) {
+                let needed = last + 1;
+                warning.log(&format!("there is no leader, and pod {last} is a member; scale the set back to {needed}"));
+            }
+        }
+    }
+
+    /// Writes the record again if it was deleted. Completes once it names another cluster.
+    async fn until_replaced(&self, cluster: ClusterId) {
+        loop {
+            match self.recorded_cluster().await {
+                Ok(None) => self.record(cluster).await,
+                Ok(Some(recorded)) if recorded != cluster.to_string() => return,
+                Ok(Some(_)) | Err(_) => {}
+            }
+            sleep(RECORD_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Waits for the removal of this node, if its pod is stopped because the set has shrunk, or may have shrunk.
     pub(crate) async fn leave_if_shrunk(&self, service: &Service) {
         let leaving = async {
-            while let Ok(size) = self.size().await
-                && (1..=self.names.ordinal).contains(&size)
-                && !self.is_removed(service, size).await
-            {
-                sleep(POLL_INTERVAL / 4).await;
+            loop {
+                match self.size().await {
+                    Ok(size) if !(1..=self.names.ordinal).contains(&size) => return,
+                    Ok(size) if self.is_removed(service, size).await => return,
+                    Err(_) if self.names.ordinal == 0 => return,
+                    _ => sleep(POLL_INTERVAL / 4).await,
+                }
             }
         };
         if timeout(LEAVE_TIME_MAX, leaving).await.is_err() {
@@ -63,29 +89,34 @@ impl Pod {
 
     /// Never returns.
     async fn shrink(&self, service: &Service) {
-        let (status, mut warning) = (service.status(), Warning::default());
+        if matches!(self.set, Set::Fixed(_)) {
+            return std::future::pending().await;
+        }
+        let (mut warning, mut surplus_since) = (Warning::default(), None);
         loop {
-            let outcome = async {
-                if status.leader() != Some(service.settings().identity.node) {
-                    return Ok(false);
+            match self.surplus_member(service).await {
+                Ok(None) => surplus_since = None,
+                Ok(Some(_)) if surplus_since.get_or_insert_with(Instant::now).elapsed() < REMOVAL_DELAY => {}
+                Ok(Some(id)) => {
+                    tracing::info!(node = id, "removing a member, because the set has shrunk");
+                    let Err(error) = self.remove(&self.endpoint(self.names.ordinal), id).await else { continue };
+                    warning.log(&format!("node {id} is not removed yet: {error}"));
                 }
-                let size = self.size().await.map_err(|error| error.to_string())?;
-                let is_connected = |member: &MemberReply| status.is_connected(NodeId(member.id));
-                let Some(id) = next_removal(&self.names, size, &status.members(&status.replica().engine), is_connected)
-                else {
-                    return Ok(false);
-                };
-                tracing::info!(node = id, size, "removing a member, because the set has shrunk");
-                let removed = self.remove(&self.endpoint(self.names.ordinal), id).await;
-                removed.map(|()| true).map_err(|error| format!("node {id} is not removed yet: {error}"))
-            };
-            match outcome.await {
-                Ok(true) => continue,
-                Ok(false) => {}
-                Err(reason) => warning.log(&reason),
+                Err(error) => warning.log(&error.to_string()),
             }
             sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Returns the member to remove next, if this node leads.
+    async fn surplus_member(&self, service: &Service) -> Result<Option<u64>, ApiError> {
+        let status = service.status();
+        if status.leader() != Some(service.settings().identity.node) {
+            return Ok(None);
+        }
+        let size = self.size().await?;
+        let is_connected = |member: &MemberReply| status.is_connected(NodeId(member.id));
+        Ok(next_removal(&self.names, size, &status.members(&status.replica().engine), is_connected))
     }
 }
 

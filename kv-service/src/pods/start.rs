@@ -5,14 +5,16 @@
 //! | is blank | confirm the members | removes its former self, and joins with a new id |
 //! | is blank | are silent, and the set has never had a cluster | bootstraps, which needs every pod to be blank |
 //! | is blank | have no quorum, or are silent | waits, and says what to do |
+//! | has an unfinished bootstrap | count it as a member | joins them |
 //! | has a node | confirm that the node is not a member | discards the directory |
 //! | has a node | say anything else | continues as that node |
-//! | has a restored backup | belong to no cluster | bootstraps alone, and the others join |
+//! | was restored or recovered | belong to no cluster | starts the set's new cluster, and the others join |
+//! | is from before a restore or a recovery | say anything | waits, and says what to do |
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use consensus_api::{NodeId, StoreIdent};
+use consensus_api::{ClusterId, NodeId, StoreIdent};
 use tokio::sync::watch;
 
 use super::names::{PodNames, founder_id, joiner_id};
@@ -22,11 +24,13 @@ use crate::config::{Join, NodeConfig};
 use crate::error::ServiceError;
 use crate::store;
 
-const NO_QUORUM: &str = "this pod has no data, and no quorum of its cluster responds; start the other pods, or, if a \
-                         majority has lost its volumes, recover a pod that has data or restore a backup, as \
-                         docs/operations.md describes";
-const OTHER_CLUSTER: &str = "this pod has a restored backup, but other pods still belong to a cluster; delete their \
-                             volumes to use the backup, or this pod's volume to keep that cluster";
+const NO_QUORUM: &str = "this pod has no data, and no quorum of its cluster responds; start the other pods or scale the \
+                         set back up, or, if a majority has lost its volumes, recover a pod that has data or restore a \
+                         backup, as docs/operations.md describes";
+const OTHER_CLUSTER: &str = "this pod was restored or recovered, but other pods belong to another cluster; delete their \
+                             volumes to use this pod's data, or this pod's volume to keep that cluster";
+const FORMER_CLUSTER: &str = "this pod's data belongs to another cluster than the set's ConfigMap names, as after a \
+                              restore or a recovery; delete this pod's volume, and the pod will join as a new node";
 const OUTSIDE_OF_SET: &str = "this pod's number is beyond the size of its set; stop it, or scale the set up";
 
 /// What a pod does next.
@@ -39,6 +43,8 @@ enum Step {
         endpoint: String,
         id: u64,
     },
+    /// Replace the record of the set's cluster.
+    Record(ClusterId),
     /// Bootstrap a cluster of all pods.
     Bootstrap,
     BootstrapAlone(NodeId),
@@ -53,16 +59,19 @@ struct Facts<'a> {
     discarded: Option<NodeId>,
     size: usize,
     survey: Survey,
-    was_bootstrapped: bool,
+    /// The recorded id of the set's cluster.
+    recorded: Option<String>,
 }
 
 fn next_step(names: &PodNames, facts: Facts<'_>) -> Step {
     let is_in_set = names.ordinal < facts.size;
+    let is_silent = matches!(facts.survey, Survey::Silent);
+    let is_new_set = is_silent && facts.recorded.is_none();
     let Some(stored) = facts.stored else {
         return match facts.survey {
             _ if !is_in_set => Step::Wait(OUTSIDE_OF_SET),
-            Survey::Silent if !facts.was_bootstrapped => Step::Bootstrap,
-            Survey::Silent | Survey::Unconfirmed => Step::Wait(NO_QUORUM),
+            _ if is_new_set => Step::Bootstrap,
+            Survey::Silent | Survey::Unconfirmed { .. } => Step::Wait(NO_QUORUM),
             Survey::Confirmed { endpoint, members } => {
                 match members.members.iter().find(|member| names.ordinal_of(&member.address) == Some(names.ordinal)) {
                     Some(former) => Step::Remove { endpoint, id: former.id },
@@ -72,17 +81,26 @@ fn next_step(names: &PodNames, facts: Facts<'_>) -> Step {
         };
     };
     let node = stored.owner.node;
-    if stored.cluster.is_none() && stored.initial.restored_from.is_some() {
-        return match facts.survey {
-            Survey::Silent => Step::BootstrapAlone(node),
-            _ => Step::Wait(OTHER_CLUSTER),
-        };
-    }
+    let unless_other_cluster = |step| if is_silent { step } else { Step::Wait(OTHER_CLUSTER) };
     match stored.cluster {
+        None if stored.initial.restored_from.is_some() => unless_other_cluster(Step::BootstrapAlone(node)),
+        Some(cluster) if facts.recorded.is_some_and(|recorded| recorded != cluster.to_string()) => {
+            // A restore and a recovery leave a cluster with one founder.
+            match stored.initial.founders[..] {
+                [(founder, _)] if founder == node => unless_other_cluster(Step::Record(cluster)),
+                _ => Step::Wait(FORMER_CLUSTER),
+            }
+        }
         _ if is_in_set && facts.survey.excludes(stored.cluster, node, stored.store) => Step::Discard,
         None if !is_in_set => Step::Wait(OUTSIDE_OF_SET),
-        // The other founders may have stored this founder already, and may need its vote.
-        None if node == founder_id(names.ordinal) => Step::Bootstrap,
+        // The other founders may have completed the bootstrap with this store, and may need its vote.
+        None if node == founder_id(names.ordinal) && !facts.survey.lists(node, stored.store) => {
+            if is_new_set {
+                Step::Bootstrap
+            } else {
+                Step::Wait(NO_QUORUM)
+            }
+        }
         _ => Step::Join(node),
     }
 }
@@ -116,6 +134,10 @@ impl Pod {
                     let Err(error) = self.remove(&endpoint, id).await else { continue };
                     format!("this pod has not removed its former self, node {id}: {error}")
                 }
+                Ok((_, Step::Record(cluster))) => {
+                    self.record(cluster).await;
+                    continue;
+                }
                 Ok(decided) => break decided,
             };
             warning.log(&reason);
@@ -128,15 +150,14 @@ impl Pod {
 
     /// Returns the size of the set and the next step, or the reason why the pod cannot decide yet.
     async fn decide(&self, stored: Option<&StoreIdent>, discarded: Option<NodeId>) -> Result<(usize, Step), String> {
-        let size = match self.size().await {
-            Ok(size) => size,
+        let (size, recorded) = match tokio::try_join!(self.size(), self.recorded_cluster()) {
+            Ok(set) => set,
             // A member must start while the API server is down.
-            Err(_) if stored.is_some_and(|stored| stored.cluster.is_some()) => 0,
+            Err(_) if stored.is_some_and(|stored| stored.cluster.is_some()) => (0, None),
             Err(error) => return Err(error.to_string()),
         };
         let survey = self.survey(size).await;
-        let was_bootstrapped = stored.is_some() || self.was_bootstrapped().await.map_err(|error| error.to_string())?;
-        Ok((size, next_step(&self.names, Facts { stored, discarded, size, survey, was_bootstrapped })))
+        Ok((size, next_step(&self.names, Facts { stored, discarded, size, survey, recorded })))
     }
 
     fn configure(&self, config: &mut NodeConfig, stored: Option<&StoreIdent>, size: usize, step: &Step) {
@@ -152,7 +173,9 @@ impl Pod {
                 let endpoints = self.others(size).map(|other| self.endpoint(other)).collect();
                 (config.node, config.engine, config.join) = (node, None, Some(Join { endpoints, learner: false }));
             }
-            Step::Wait(_) | Step::Discard | Step::Remove { .. } => unreachable!("{step:?} does not start a node"),
+            Step::Wait(_) | Step::Discard | Step::Remove { .. } | Step::Record(_) => {
+                unreachable!("{step:?} does not start a node")
+            }
         }
     }
 
@@ -165,7 +188,7 @@ impl Pod {
         loop {
             tokio::time::sleep(2 * POLL_INTERVAL).await;
             let Ok(size) = self.size().await else { continue };
-            if size != config.peers.len() + 1 || matches!(self.survey(size).await, Survey::Confirmed { .. }) {
+            if size != config.peers.len() + 1 || !matches!(self.survey(size).await, Survey::Silent) {
                 return;
             }
         }

@@ -20,8 +20,8 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) enum Survey {
     /// No pod has responded as a member of a cluster.
     Silent,
-    /// A pod belongs to a cluster, but no quorum has confirmed its members.
-    Unconfirmed,
+    /// A pod belongs to a cluster, but no quorum has confirmed these members.
+    Unconfirmed { members: MembersReply },
     /// A quorum has confirmed these members to the pod at `endpoint`, and no change was in progress.
     Confirmed { endpoint: String, members: MembersReply },
 }
@@ -31,8 +31,13 @@ impl Survey {
     /// is judged by any cluster.
     pub(super) fn excludes(&self, cluster: Option<ClusterId>, node: NodeId, store: StoreId) -> bool {
         let Survey::Confirmed { members, .. } = self else { return false };
-        cluster.is_none_or(|cluster| cluster.to_string() == members.cluster_id)
-            && !members.members.iter().any(|member| member.id == node.0 && member.store == store.to_string())
+        cluster.is_none_or(|cluster| cluster.to_string() == members.cluster_id) && !self.lists(node, store)
+    }
+
+    /// Returns whether a pod counts this store as a member.
+    pub(super) fn lists(&self, node: NodeId, store: StoreId) -> bool {
+        let (Survey::Unconfirmed { members } | Survey::Confirmed { members, .. }) = self else { return false };
+        members.members.iter().any(|member| member.id == node.0 && member.store == store.to_string())
     }
 }
 
@@ -44,7 +49,7 @@ impl Pod {
         while let Some(survey) = surveys.next().await {
             match survey {
                 Survey::Silent => {}
-                Survey::Unconfirmed => best = survey,
+                Survey::Unconfirmed { .. } => best = survey,
                 Survey::Confirmed { .. } => return survey,
             }
         }
@@ -56,7 +61,7 @@ impl Pod {
         let read = |path| self.call(&endpoint, Method::GET, path, READ_TIMEOUT);
         match tokio::join!(read("/v1/members?consistency=linearizable"), read("/v1/members")) {
             (Ok(members), _) if !members.changing => Survey::Confirmed { endpoint, members },
-            (Ok(_), _) | (_, Ok(_)) => Survey::Unconfirmed,
+            (Ok(members), _) | (_, Ok(members)) => Survey::Unconfirmed { members },
             (Err(_), Err(error)) => {
                 tracing::debug!(%endpoint, %error, "no members");
                 Survey::Silent
