@@ -157,9 +157,10 @@ test-long-simulator: deps
 	$(BUILD) --bin mutants
 	target/release/mutants --sample
 
+# With cargo-nextest, PART=1/3 runs the first third of the tests.
 test-long-system: deps
 	$(FIND_SKIPPED_TESTS)
-	$(TEST) --workspace --no-fail-fast $(call SELECT,$(LONG_SYSTEM),$(SKIPPED))
+	$(TEST) --workspace --no-fail-fast $(call SELECT,$(LONG_SYSTEM),$(SKIPPED)) $(if $(NEXTEST),$(PART:%=--partition count:%))
 
 .PHONY: test-upgrade test-recovery test-etcd test-kubernetes test-pods deb
 
