@@ -75,7 +75,13 @@ async fn puts_during_defragmentation(cluster: &Cluster<'_>) -> Result<Vec<(Figur
         let mut client = connect(cluster);
         while took.get().is_none() {
             let sent = Instant::now();
-            client.put(put_request(&format!("put/{number}"), &closed_loop::letters(256))).await?;
+            // etcd gives up on a put after seven seconds. The put then waits on as a retry.
+            while let Err(status) = client.put(put_request(&format!("put/{number}"), &closed_loop::letters(256))).await
+            {
+                if !status.message().contains("request timed out") {
+                    return Err(status.into());
+                }
+            }
             longest.set(longest.get().max(sent.elapsed()));
         }
         Ok::<_, BoxError>(())
