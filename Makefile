@@ -29,6 +29,9 @@ QUICK ?=
 FILTER ?=
 BASELINE ?= raft
 
+# The only specifications that `make spec` checks, separated by spaces; by default it checks all. QUICK selects the short checks.
+SPEC ?=
+
 # For `make compare` and `make simulate`: plans, directories of plans or `all`; a file with hosts; the URL or file of other results to show beside the
 # new ones; and further flags of the program. docs/plans.md explains them.
 PLAN ?= benches/experiments/0-quick.toml
@@ -99,6 +102,7 @@ help:
 	@echo "make test-features   build the library with each set of its features, and run a cluster with it"
 	@echo "make deb       a Debian package in target/debian; needs cargo-deb"
 	@echo "make mutants   known bugs in a copy of the source, each of which must be found"
+	@echo "make spec [QUICK=1] [SPEC=Raft]   model checking of the TLA+ specifications, and their planted bugs"
 	@echo "make lint      format, clippy, rustdoc, licences, the library's packages, links and words of the documentation"
 	@echo "make advisories   known vulnerabilities of dependencies; needs the network"
 	@echo "make build     release build of every program"
@@ -236,6 +240,11 @@ advisories:
 # Known bugs, applied to a copy of the source: testing/mutants/README.md.
 mutants:
 	$(CARGO) run --release --package mutants
+
+# spec/README.md.
+.PHONY: spec
+spec:
+	spec/check.py $(if $(QUICK),--quick) $(SPEC)
 
 # benches/README.md. Criterion warns about 1,000 resamples or fewer.
 bench: deps
