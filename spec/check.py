@@ -140,7 +140,7 @@ def actions_of(spec):
 
 
 def check_lists(spec, catalogue, checks):
-    """Compares the TOML file with the files, with `Next` and with the actions taken. Returns the same as `Check.run`."""
+    """Compares the TOML file with the cfg files, `Next` and the actions taken. Returns the same as `Check.run`."""
     listed, actions = set(catalogue["actions"]), actions_of(spec)
     models = {model["name"] for model in catalogue["model"]}
     configs = {file.stem.removeprefix(f"{spec}-") for file in MODELS.glob(f"{spec}-*.cfg")}
