@@ -1,0 +1,499 @@
+----------------------------- MODULE MultiPaxos -----------------------------
+(* The engine in `engine-multipaxos`: Multi-Paxos (Lamport, "Paxos Made Simple", 2001; a bare    *)
+(* section number refers to this paper) with crashes that lose unsynced writes, promises as      *)
+(* ranges, slots that promises show to be chosen, flexible write quorums, membership changes,    *)
+(* catch-up, snapshots, ReadIndex and quorum reads. The options have their default values.       *)
+(*                                                                                               *)
+(* Left out are leases, engine switches, replaced disks, and the pages of a promise. So is       *)
+(* whatever only decides when a step is taken: timers, pre-vote, Nack, leadership transfer, flow *)
+(* control, the requests for values, and the write that records a new configuration. A message   *)
+(* carries one entry here, so a batch of the engine is several steps.                            *)
+(* An action has the name of a function of the engine, and its comment names the file.           *)
+EXTENDS Integers, Sequences, FiniteSets
+
+CONSTANTS
+    Node,           \* Integers from 1 to 9. A node that is not a voter is a learner.
+    InitialVoters,  \* A subset of Node.
+    Window,         \* The number of slots between a change of voters and its effect (section 3).
+    WriteQuorum,    \* The size of a write quorum, or 0 for a majority.
+    Command, Read   \* The commands, which are positive integers, and the names of the reads.
+
+VARIABLES
+    node,       \* For each node, the state of its engine; see Blank.
+    disk,       \* For each node, the last write that was synced.
+    writes,     \* For each node, the unsynced writes, each with the messages that wait for it.
+    net,        \* All messages ever sent. Any node may receive them, in any order, or never.
+    proposed, chosen, readFloor, readResult     \* The history that ReplicatedLog describes.
+
+vars == <<node, disk, writes, net, proposed, chosen, readFloor, readResult>>
+None == -1
+Max(numbers) == IF numbers = {} THEN 0 ELSE CHOOSE x \in numbers : \A y \in numbers : x >= y
+
+(* ---- Ballots, values and logs --------------------------------------------------------------- *)
+\* The ballot 2.3, which is round 2 of node 3, is the integer 23. Zero is below all ballots.
+Ballot(round, n) == 10 * round + n
+Owner(ballot) == ballot % 10
+
+\* A value is a command, a no-op or a configuration. Only a configuration has a version.
+Noop == [command |-> 0, version |-> 0, voters |-> {}]
+Config(version, voters) == [command |-> 0, version |-> version, voters |-> voters]
+
+\* A log is a set of entries [slot, ballot, value], at most one for each slot. It may have holes.
+At(log, slot) == {e \in log : e.slot = slot}
+Above(log, slot) == {e \in log : e.slot > slot}
+BallotAt(log, slot) == Max({e.ballot : e \in At(log, slot)})
+LastSlot(log) == Max({e.slot : e \in log})
+Highest(entries) == CHOOSE e \in entries : \A f \in entries : e.ballot >= f.ballot
+Put(log, e) == IF BallotAt(log, e.slot) >= e.ballot THEN log ELSE (log \ At(log, e.slot)) \cup {e}
+
+\* A slot and a ballot identify a value, so a message can name entries without their values.
+Ranges(log) == {[slot |-> e.slot, ballot |-> e.ballot] : e \in log}
+RangeThrough(log, last) ==
+    Ranges({e \in log : e.slot <= last /\ \A i \in e.slot..last : BallotAt(log, i) = e.ballot})
+
+(* ---- The state `s` of one node (lib.rs, role.rs) -------------------------------------------- *)
+Follower(s) ==
+    [s EXCEPT !.role = "follower", !.promises = {}, !.inherited = {}, !.prepared = 0,
+              !.accepts = {}, !.round = 0, !.reads = {}, !.confirms = {}]
+
+Blank ==
+    [ballot |-> 0,          \* The promise, which holds for all slots.
+     log |-> {},            \* The entries above the snapshot.
+     snapshot |-> <<>>,     \* The values of the compacted slots. It is durable.
+     committed |-> <<>>,    \* The values that the node knows to be chosen, from slot 1 on.
+     latest |-> Config(0, InitialVoters),   \* The last configuration in `committed`,
+     effectiveFrom |-> 0,                   \* the first slot that it decides,
+     previous |-> Config(0, InitialVoters), \* and the configuration before it.
+     collected |-> {},      \* Entries that the node has fetched for phase 1.
+     reports |-> {},        \* The ReadReport messages for its quorum reads.
+     role |-> "follower",   \* Or "candidate" or "leader". A follower uses no field below.
+     promises |-> {},       \* The Promise messages for its ballot.
+     inherited |-> {},      \* The entries whose values the leader must propose again.
+     prepared |-> 0,        \* The version of the last configuration that has promised.
+     accepts |-> {},        \* <<slot, node>> for each acceptance of an open slot.
+     round |-> 0,           \* The leader's last read round.
+     reads |-> {},          \* The reads that wait for a round: [read, index, round].
+     confirms |-> {}]       \* <<round, node>> for each reply to a heartbeat.
+
+ChosenThrough(s) == Len(s.committed)
+InheritedThrough(s) == Max({ChosenThrough(s), LastSlot(s.inherited)})
+NextSlot(s) == 1 + Max({ChosenThrough(s), LastSlot({e \in s.log : e.ballot = s.ballot})})
+Promised(s, ballot) == IF ballot > s.ballot THEN [Follower(s) EXCEPT !.ballot = ballot] ELSE s
+
+(* ---- Configurations and quorums (membership.rs, write_quorum.rs) ---------------------------- *)
+\* A change of voters that is chosen in slot t decides the slots from t + Window on (section 3).
+\* So ConfigAt is defined only up to ConfigKnownThrough.
+ConfigAt(s, slot) == IF slot >= s.effectiveFrom THEN s.latest ELSE s.previous
+ConfigKnownThrough(s) == ChosenThrough(s) + Window
+Current(s) == ConfigAt(s, ChosenThrough(s) + 1)
+ActiveConfigs(s) == {Current(s), s.latest}
+IsVoter(s, n) == \E c \in ActiveConfigs(s) : n \in c.voters
+
+\* Write quorums need not intersect each other, but each must intersect every election quorum
+\* (Howard, Malkhi & Spiegelman, "Flexible Paxos", 2016).
+Majority(c) == (Cardinality(c.voters) \div 2) + 1
+WriteSize(c) == IF WriteQuorum = 0 THEN Majority(c) ELSE WriteQuorum
+ElectionSize(c) == Max({Cardinality(c.voters) - WriteSize(c) + 1, Majority(c)})
+IsWriteQuorum(nodes, c) == Cardinality(nodes \cap c.voters) >= WriteSize(c)
+IsElectionQuorum(nodes, c) == Cardinality(nodes \cap c.voters) >= ElectionSize(c)
+
+\* A change that keeps the voters takes effect in the next slot, and needs no phase 1: a proposer
+\* that does not know of it counts the same quorums (`keep_promises`).
+ApplyChange(s, c) ==
+    LET isImmediate == c.voters = s.latest.voters
+        keepsPromises == s.role = "leader" /\ s.prepared = s.latest.version /\ isImmediate
+    IN [s EXCEPT !.previous = s.latest, !.latest = c,
+                 !.effectiveFrom = ChosenThrough(s) + (IF isImmediate THEN 1 ELSE Window),
+                 !.prepared = IF keepsPromises THEN c.version ELSE @]
+
+\* Records that `value` is chosen in the next slot. Two leaders may each get a change to the same
+\* version chosen; the second change is void. When another configuration takes effect, waiting
+\* reads start again: its voters may not have heard of the leader that replaced this one.
+Choose(s, value) ==
+    LET longer == [s EXCEPT !.committed = Append(@, value),
+                            !.accepts = {a \in @ : a[1] > ChosenThrough(s) + 1}]
+        t == IF value.version = s.latest.version + 1 THEN ApplyChange(longer, value) ELSE longer
+    IN IF Current(t) = Current(s) THEN t ELSE [t EXCEPT !.reads = {}]
+ChooseNext(s) == Choose(s, Highest(At(s.log, ChosenThrough(s) + 1)).value)
+
+(* ---- Steps and the disk --------------------------------------------------------------------- *)
+Become(n, t) ==
+    /\ node' = [node EXCEPT ![n] = t]
+    /\ chosen' = IF ChosenThrough(t) > Len(chosen) THEN t.committed ELSE chosen
+
+\* Node n changes to state t. It sends the messages `now` at once, and the messages `durable` once
+\* its last write is synced. The commit index is written only along with a promise or an entry.
+Output(n, state, now, durable) ==
+    \E t \in {state} :     \* Unlike LET, this makes both checkers evaluate `state` only once.
+    LET image == [ballot |-> t.ballot, log |-> t.log, commit |-> ChosenThrough(t)]
+        queue == IF t.ballot = node[n].ballot /\ t.log \subseteq node[n].log THEN writes[n]
+                 ELSE Append(writes[n], [image |-> image, held |-> {}])
+    IN /\ Become(n, t)
+       /\ net' = net \cup now \cup (IF queue = <<>> THEN durable ELSE {})
+       /\ writes' = IF queue = <<>> THEN writes
+                    ELSE [writes EXCEPT ![n] = [queue EXCEPT ![Len(queue)].held = @ \cup durable]]
+       /\ UNCHANGED <<disk, readFloor, readResult>>
+Step(n, t, now, durable) == Output(n, t, now, durable) /\ UNCHANGED proposed
+
+(* ---- Phase 1 (section 2.2), once for all slots (section 3) ---------------------------------- *)
+Prepare(ballot, first) == [type |-> "Prepare", ballot |-> ballot, first |-> first]
+
+\* A promise reports ballots without values. Of the chosen slots it reports only the last range.
+Promise(n, s, first) ==
+    LET ranges == RangeThrough(s.log, ChosenThrough(s)) \cup Ranges(Above(s.log, ChosenThrough(s)))
+    IN [type |-> "Promise", from |-> n, ballot |-> s.ballot, first |-> first,
+        accepted |-> Above(ranges, first - 1), chosenThrough |-> ChosenThrough(s)]
+Senders(messages) == {m.from : m \in messages}
+
+\* election.rs. The Prepare waits for the disk, so that no restart can use the ballot again.
+Campaign(n, round) ==
+    /\ node[n].role # "leader" /\ IsVoter(node[n], n) /\ round > node[n].ballot \div 10
+    /\ Step(n, [Promised(node[n], Ballot(round, n)) EXCEPT !.role = "candidate"],
+            {}, {Prepare(Ballot(round, n), ChosenThrough(node[n]) + 1)})
+
+\* election.rs: after a Nack, a timeout or the loss of a quorum.
+BecomeFollower(n) == node[n].role # "follower" /\ Step(n, Follower(node[n]), {}, {})
+
+\* prepare_phase.rs. Phase 1 is allowed at any time. The engine asks the voters of a configuration
+\* of which it has learnt, or whose change it is about to propose (`prepare_proposed_config`).
+RequestPromises(n, first) ==
+    /\ node[n].role # "follower" /\ first > ChosenThrough(node[n])
+    /\ Step(n, node[n], {}, {Prepare(node[n].ballot, first)})
+
+OnPrepare(n, m) ==                      \* election.rs
+    /\ m.type = "Prepare" /\ m.ballot >= node[n].ballot /\ Owner(m.ballot) # n
+    /\ LET t == Promised(node[n], m.ballot) IN Step(n, t, {}, {Promise(n, t, m.first)})
+
+OnPromise(n, m) ==                      \* prepare_phase.rs
+    /\ m.type = "Promise" /\ m.ballot = node[n].ballot /\ node[n].role # "follower"
+    /\ Step(n, [node[n] EXCEPT !.promises = {p \in @ : p.from # m.from} \cup {m}], {}, {})
+
+\* Whether the node holds the value of the next slot, given ranges that another node knows to be
+\* chosen. Every proposal from their ballot on has the chosen value (P2b); an earlier one may not.
+HoldsChosen(s, ranges) ==
+    \E r \in At(ranges, ChosenThrough(s) + 1) : BallotAt(s.log, r.slot) >= r.ballot
+
+ChooseKnownToAcceptors(n) ==            \* inherited.rs
+    LET s == node[n] IN
+    /\ s.role = "candidate"
+    /\ \E p \in s.promises : p.chosenThrough > ChosenThrough(s) /\ HoldsChosen(s, p.accepted)
+    /\ Step(n, ChooseNext(s), {}, {})
+
+\* Stores a chosen entry. Its ballot is promised too, so a leader of a lower ballot steps down:
+\* its commit index would otherwise confirm the value that it has proposed in this slot.
+Learn(s, e) == ChooseNext([Promised(s, e.ballot) EXCEPT !.log = Put(@, e)])
+
+\* inherited.rs. A value that a write quorum reports under one ballot is chosen. The candidate
+\* needs an election quorum first. Otherwise another small write quorum could confirm a read for
+\* the old leader, which has not counted the slot.
+ChooseAcceptedByQuorum(n) ==
+    LET s == node[n] IN
+    /\ s.role = "candidate" /\ IsElectionQuorum(Senders(s.promises), Current(s))
+    /\ \E e \in At(s.log \cup s.collected, ChosenThrough(s) + 1) :
+        /\ IsWriteQuorum(Senders({p \in s.promises : BallotAt(p.accepted, e.slot) = e.ballot}),
+                         Current(s))
+        /\ Step(n, Learn(s, e), {}, {})
+
+\* The promises that report everything from slot `first` on. An acceptor may have compacted the
+\* slots that it knows to be chosen, so its promise counts only once the proposer has caught up.
+Covering(s, first) == {p \in s.promises : p.first <= first /\ p.chosenThrough < first}
+IsElected(promises, configs) == \A c \in configs : IsElectionQuorum(Senders(promises), c)
+
+\* The entries that can stand for `ballot` in `slot`. A higher ballot only enlarges the quorum.
+Available(s, slot, ballot) ==
+    {e \in At(s.log, slot) : e.ballot = ballot}
+        \cup {e \in At(s.collected \cup s.inherited, slot) : e.ballot \in ballot..(s.ballot - 1)}
+
+\* The reported ballot whose value must be proposed again, or 0 (`select`). Any quorum will do for
+\* a slot, so a value that the proposer lacks is skipped if a quorum reports only lower ballots.
+Select(s, slot, promises, configs) ==
+    Max({b \in {BallotAt(p.accepted, slot) : p \in promises} :
+            \/ Available(s, slot, b) # {}
+            \/ ~IsElected({p \in promises : BallotAt(p.accepted, slot) < b}, configs)})
+
+\* Ends phase 1 for the slots from `first` on, which `configs` decide (`inherit`).
+Inherit(n, first, configs) ==
+    LET s == node[n]
+        promises == Covering(s, first)
+        reported == first..Max({LastSlot(p.accepted) : p \in promises})
+        slots == {i \in reported : Select(s, i, promises, configs) > 0}
+        values == [i \in slots |-> Available(s, i, Select(s, i, promises, configs))]
+    IN /\ IsElected(promises, configs) /\ \A i \in slots : values[i] # {}
+       /\ Step(n, [s EXCEPT !.role = "leader", !.prepared = s.latest.version, !.collected = {},
+                            !.inherited = {e \in @ : e.slot \notin slots}
+                                              \cup {Highest(values[i]) : i \in slots}], {}, {})
+
+BecomeLeader(n) ==                      \* prepare_phase.rs
+    /\ node[n].role = "candidate" /\ IsVoter(node[n], n)
+    /\ Inherit(n, ChosenThrough(node[n]) + 1, ActiveConfigs(node[n]))
+
+\* While a configuration has yet to promise, the leader must not propose in its slots.
+IsPreparing(s) == s.role = "leader" /\ s.prepared < s.latest.version
+ProposalLimit(s) ==
+    IF Current(s).version > s.prepared THEN ChosenThrough(s) + 1 ELSE s.effectiveFrom
+
+\* prepare_new_config.rs. An earlier leader may have had values chosen by the new voters, of which
+\* the old voters, who elected this leader, know nothing.
+FinishNewConfig(n) ==
+    LET s == node[n] IN
+    /\ IsPreparing(s)
+    /\ Inherit(n, ProposalLimit(s), {c \in ActiveConfigs(s) : c.version > s.prepared})
+
+(* ---- Phase 2 (sections 2.2 and 2.3) --------------------------------------------------------- *)
+\* The Accept does not wait for the leader's disk.
+ProposeNext(n, value) ==
+    LET s == node[n]
+        e == [slot |-> NextSlot(s), ballot |-> s.ballot, value |-> value]
+    IN /\ NextSlot(s) <= ConfigKnownThrough(s)
+       /\ IsPreparing(s) => NextSlot(s) < ProposalLimit(s)
+       /\ Output(n, [s EXCEPT !.log = Put(@, e)],
+                 {[type |-> "Accept", ballot |-> s.ballot, entry |-> e,
+                   chosenThrough |-> ChosenThrough(s)]}, {})
+       /\ proposed' = proposed \cup ({value.command} \ {0})
+
+\* prepare_phase.rs. A hole below an inherited value gets a no-op.
+ReproposeOpenSlots(n) ==
+    LET s == node[n]
+        entries == At(s.inherited, NextSlot(s))
+    IN /\ s.role = "leader" /\ NextSlot(s) <= InheritedThrough(s)
+       /\ ProposeNext(n, IF entries = {} THEN Noop ELSE Highest(entries).value)
+
+MayPropose(s) == s.role = "leader" /\ NextSlot(s) > InheritedThrough(s)
+
+\* queued_proposals.rs
+ProposeOrQueue(n, c) == MayPropose(node[n]) /\ ProposeNext(n, [Noop EXCEPT !.command = c])
+
+\* membership.rs. No-ops fill the window of a change, even before the change is chosen.
+ProposeNoops(n) == MayPropose(node[n]) /\ ProposeNext(n, Noop)
+
+\* `check_changeable` in membership.rs. A change begins only when the previous change is in force,
+\* so two configurations decide all slots for which a leader may propose.
+ChangeMembership(n, voters) ==
+    LET s == node[n] IN
+    /\ MayPropose(s) /\ ChosenThrough(s) = InheritedThrough(s) /\ ~IsPreparing(s)
+    /\ Current(s) = s.latest
+    /\ \A e \in Above(s.log, ChosenThrough(s)) : e.ballot = s.ballot => e.value.version = 0
+    /\ ProposeNext(n, Config(s.latest.version + 1, voters))
+
+\* A leader's commit index covers only the values of its own ballot. Under another ballot this
+\* node may hold a value that the leader's quorum has never seen.
+RECURSIVE FollowLeaderCommit(_, _, _)
+FollowLeaderCommit(s, through, ranges) ==
+    IF \/ ChosenThrough(s) < through /\ BallotAt(s.log, ChosenThrough(s) + 1) = s.ballot
+       \/ HoldsChosen(s, ranges)
+    THEN FollowLeaderCommit(ChooseNext(s), through, ranges) ELSE s
+
+IsFromLeader(n, m) == m.ballot >= node[n].ballot /\ Owner(m.ballot) # n
+AcceptLeader(s, ballot) == [Promised(s, ballot) EXCEPT !.collected = {}]
+
+\* follower.rs. A slot that is known to be chosen is not accepted again.
+OnAccept(n, m) ==
+    /\ m.type = "Accept" /\ IsFromLeader(n, m)
+    /\ LET s == AcceptLeader(node[n], m.ballot)
+           isOpen == m.entry.slot > ChosenThrough(s)
+           t == IF isOpen THEN [s EXCEPT !.log = Put(@, m.entry)] ELSE s
+           reply == [type |-> "Accepted", from |-> n, ballot |-> m.ballot, slot |-> m.entry.slot]
+       IN Step(n, FollowLeaderCommit(t, m.chosenThrough, {}), {}, IF isOpen THEN {reply} ELSE {})
+
+RECURSIVE AdvanceChosen(_)
+AdvanceChosen(s) ==
+    IF IsWriteQuorum({n \in Node : <<ChosenThrough(s) + 1, n>> \in s.accepts}, Current(s))
+    THEN AdvanceChosen(ChooseNext(s)) ELSE s
+
+OnAccepted(n, m) ==                     \* replication.rs
+    /\ m.type = "Accepted" /\ m.ballot = node[n].ballot /\ node[n].role = "leader"
+    /\ m.slot > ChosenThrough(node[n])
+    /\ Step(n, AdvanceChosen([node[n] EXCEPT !.accepts = @ \cup {<<m.slot, m.from>>}]), {}, {})
+
+\* replication.rs. A heartbeat repeats the last read round or starts the next. It names the chosen
+\* range that ends at slot `last`, because a leader sends no Accept for slots that it has learnt.
+SendHeartbeat(n, round, last) ==
+    LET s == node[n] IN
+    /\ s.role = "leader" /\ round \in {s.round, s.round + 1} /\ last <= ChosenThrough(s)
+    /\ Step(n, [s EXCEPT !.round = round],
+            {[type |-> "Heartbeat", ballot |-> s.ballot, round |-> round,
+              chosenThrough |-> ChosenThrough(s), chosenRange |-> RangeThrough(s.log, last)]}, {})
+
+\* follower.rs. The engine holds the reply until the promise is durable, which only delays it.
+OnHeartbeat(n, m) ==
+    /\ m.type = "Heartbeat" /\ IsFromLeader(n, m)
+    /\ LET reply == [type |-> "HeartbeatReply", from |-> n, ballot |-> m.ballot, round |-> m.round]
+           s == AcceptLeader(node[n], m.ballot)
+       IN Step(n, FollowLeaderCommit(s, m.chosenThrough, m.chosenRange),
+               IF m.round > 0 THEN {reply} ELSE {}, {})
+
+(* ---- Syncs and crashes (section 2.5) -------------------------------------------------------- *)
+\* lib.rs. A proposer counts its own promise and its own acceptances only once they are durable.
+OnPersisted(n) ==
+    /\ writes[n] # <<>>
+    /\ LET s == node[n]
+           image == Head(writes[n]).image
+           own == {e \in Above(image.log, ChosenThrough(s)) : e.ballot = s.ballot}
+       IN /\ disk' = [disk EXCEPT ![n] = image]
+          /\ Become(n,
+                IF s.role = "candidate" /\ image.ballot = s.ballot /\ n \notin Senders(s.promises)
+                THEN [s EXCEPT !.promises = @ \cup {Promise(n, s, ChosenThrough(s) + 1)}]
+                ELSE IF s.role # "leader" THEN s
+                ELSE AdvanceChosen([s EXCEPT !.accepts = @ \cup {<<e.slot, n>> : e \in own}]))
+    /\ net' = net \cup Head(writes[n]).held /\ writes' = [writes EXCEPT ![n] = Tail(@)]
+    /\ UNCHANGED <<proposed, readFloor, readResult>>
+
+\* Replaces the slots up to Len(values). The entries above stay: they may be part of a quorum.
+RECURSIVE Install(_, _)
+Install(s, values) ==
+    IF ChosenThrough(s) < Len(values) THEN Install(Choose(s, values[ChosenThrough(s) + 1]), values)
+    ELSE [s EXCEPT !.snapshot = values, !.log = Above(@, Len(values))]
+
+RECURSIVE ChooseThrough(_, _)
+ChooseThrough(s, slot) == IF ChosenThrough(s) < slot THEN ChooseThrough(ChooseNext(s), slot) ELSE s
+
+\* recovery.rs. The node crashes, loses its unsynced writes and their messages, and restarts.
+Recover(n) ==
+    /\ LET stored == [Blank EXCEPT !.ballot = disk[n].ballot, !.log = disk[n].log]
+       IN Become(n, ChooseThrough(Install(stored, node[n].snapshot), disk[n].commit))
+    /\ writes' = [writes EXCEPT ![n] = <<>>]
+    /\ UNCHANGED <<disk, net, proposed, readFloor, readResult>>
+
+(* ---- Catch-up and snapshots ----------------------------------------------------------------- *)
+\* log_reads.rs. This action also stands for the values that accompany a promise.
+SendLearned(n, e) ==
+    /\ e \in node[n].log
+    /\ Step(n, node[n], {[type |-> "Learned", entry |-> e,
+                          isChosen |-> e.slot <= ChosenThrough(node[n])]}, {})
+
+OnLearned(n, m) ==                      \* catch_up.rs
+    /\ m.type = "Learned" /\ m.isChosen /\ m.entry.slot = ChosenThrough(node[n]) + 1
+    /\ Step(n, AdvanceChosen(Learn(node[n], m.entry)), {}, {})
+
+\* inherited.rs. A fetched value survives the ballot for which it was fetched.
+CollectValue(n, m) ==
+    /\ m.type = "Learned" /\ m.entry.slot > ChosenThrough(node[n])
+    /\ Step(n, [Promised(node[n], m.entry.ballot) EXCEPT !.collected = Put(@, m.entry)], {}, {})
+
+OnTrimmed(n, base) ==                   \* snapshot.rs
+    /\ base > Len(node[n].snapshot) /\ base <= ChosenThrough(node[n])
+    /\ Step(n, Install(node[n], SubSeq(node[n].committed, 1, base)), {}, {})
+
+\* snapshot.rs. The driver sends the state machine as of a slot at or above the base of the log.
+RequestSnapshot(n, last) ==
+    /\ node[n].snapshot # <<>> /\ last \in Len(node[n].snapshot)..ChosenThrough(node[n])
+    /\ Step(n, node[n], {[type |-> "Snapshot", values |-> SubSeq(node[n].committed, 1, last)]}, {})
+
+\* snapshot.rs. A snapshot does not show under which ballots its values were chosen. So a leader
+\* that it overtakes steps down, for the reason given at Learn.
+OnSnapshotInstalled(n, m) ==
+    /\ m.type = "Snapshot" /\ Len(m.values) > Len(node[n].snapshot)
+    /\ LET s == node[n]
+           isOvertaken == s.role = "leader" /\ Len(m.values) > ChosenThrough(s)
+       IN Step(n, Install(IF isOvertaken THEN Follower(s) ELSE s, m.values), {}, {})
+
+(* ---- Reads ---------------------------------------------------------------------------------- *)
+\* Both modes end with a ReadState. Any node that has committed its index may serve the read.
+IsWaiting(r) == readFloor[r] # None /\ readResult[r] = None
+ReadState(r, index) == [type |-> "ReadState", read |-> r, index |-> index]
+
+BeginRead(r) ==
+    /\ readFloor[r] = None /\ readFloor' = [readFloor EXCEPT ![r] = Len(chosen)]
+    /\ UNCHANGED <<node, disk, writes, net, proposed, chosen, readResult>>
+
+\* reads.rs (Raft thesis, section 6.4). An earlier leader may have committed the inherited slots.
+\* Whatever else the read could miss begins at index + 1, so the voters of that slot must have
+\* promised, and must confirm a round that starts after the read has arrived.
+OnReadIndex(n, r) ==
+    LET s == node[n]
+        index == InheritedThrough(s)
+        waiting == [read |-> r, index |-> index, round |-> s.round + 1]
+    IN /\ IsWaiting(r) /\ s.role = "leader"
+       /\ index + 1 <= ConfigKnownThrough(s) /\ ConfigAt(s, index + 1) = Current(s)
+       /\ s.prepared >= Current(s).version
+       /\ Step(n, [s EXCEPT !.reads = @ \cup {waiting}], {}, {})
+
+OnHeartbeatReply(n, m) ==               \* replication.rs
+    /\ m.type = "HeartbeatReply" /\ m.ballot = node[n].ballot /\ node[n].role = "leader"
+    /\ Step(n, [node[n] EXCEPT !.confirms = @ \cup {<<m.round, m.from>>}], {}, {})
+
+\* reads.rs of engine-core. A write quorum suffices, because it intersects every election quorum.
+TakeConfirmed(n) ==
+    LET s == node[n] IN \E w \in s.reads :
+        /\ w.round <= s.round
+        /\ IsWriteQuorum({n} \cup {c[2] : c \in {d \in s.confirms : d[1] >= w.round}}, Current(s))
+        /\ Step(n, [s EXCEPT !.reads = @ \ {w}], {ReadState(w.read, w.index)}, {})
+
+\* Quorum reads (extensions/quorum_reads.rs; Charapko, Ailijiang & Demirbas, 2019). An acceptor
+\* reports what it has accepted, since it may not know yet that this is chosen. A query names its
+\* read here, in place of the engine's boot id and round.
+ReadReport(n, r) ==
+    [type |-> "ReadReport", from |-> n, read |-> r,
+     last |-> Max({LastSlot(node[n].log), ChosenThrough(node[n])})]
+
+RunQuorumReads(n, r) ==
+    /\ IsWaiting(r)
+    /\ Step(n, [node[n] EXCEPT !.reports = @ \cup {ReadReport(n, r)}],
+            {[type |-> "ReadQuery", from |-> n, read |-> r]}, {})
+
+OnReadQuery(n, m) == m.type = "ReadQuery" /\ Step(n, node[n], {ReadReport(n, m.read)}, {})
+
+OnReadReport(n, m) ==
+    /\ m.type = "ReadReport" /\ \E own \in node[n].reports : own.read = m.read
+    /\ Step(n, [node[n] EXCEPT !.reports = @ \cup {m}], {}, {})
+
+\* If slot v + 1 was chosen before the read began, a write quorum of its voters holds it, and
+\* no election quorum of these voters reports less. The reader must know who they are.
+ApplyReports(n, r) ==
+    LET s == node[n]
+        reports == {m \in s.reports : m.read = r}
+        indexes == {i \in {Max({m.last, ChosenThrough(s)}) : m \in reports} :
+            /\ i + 1 <= ConfigKnownThrough(s)
+            /\ IsElectionQuorum(Senders({m \in reports : m.last <= i}), ConfigAt(s, i + 1))}
+    IN \E v \in indexes : (\A i \in indexes : v <= i) /\ Step(n, s, {ReadState(r, v)}, {})
+
+FinishRead(n, m) ==
+    /\ m.type = "ReadState" /\ IsWaiting(m.read) /\ ChosenThrough(node[n]) >= m.index
+    /\ readResult' = [readResult EXCEPT ![m.read] = ChosenThrough(node[n])]
+    /\ UNCHANGED <<node, disk, writes, net, proposed, chosen, readFloor>>
+
+(* ---- The specification and its properties --------------------------------------------------- *)
+Init ==
+    /\ node = [n \in Node |-> Blank] /\ writes = [n \in Node |-> <<>>]
+    /\ disk = [n \in Node |-> [ballot |-> 0, log |-> {}, commit |-> 0]]
+    /\ net = {} /\ proposed = {} /\ chosen = <<>>
+    /\ readFloor = [r \in Read |-> None] /\ readResult = [r \in Read |-> None]
+
+Next ==
+    \/ \E r \in Read : BeginRead(r)
+    \/ \E n \in Node :
+        \/ ChooseKnownToAcceptors(n) \/ ChooseAcceptedByQuorum(n) \/ BecomeLeader(n)
+        \/ FinishNewConfig(n) \/ BecomeFollower(n) \/ ReproposeOpenSlots(n) \/ ProposeNoops(n)
+        \/ OnPersisted(n) \/ Recover(n) \/ TakeConfirmed(n)
+        \/ \E i \in Nat : \/ Campaign(n, i) \/ RequestPromises(n, i) \/ OnTrimmed(n, i)
+                          \/ RequestSnapshot(n, i) \/ \E j \in Nat : SendHeartbeat(n, i, j)
+        \/ \E command \in Command : ProposeOrQueue(n, command)
+        \/ \E voters \in SUBSET Node \ {{}} : ChangeMembership(n, voters)
+        \/ \E e \in node[n].log : SendLearned(n, e)
+        \/ \E r \in Read : OnReadIndex(n, r) \/ RunQuorumReads(n, r) \/ ApplyReports(n, r)
+        \/ \E m \in net : \/ OnPrepare(n, m) \/ OnPromise(n, m) \/ OnAccept(n, m)
+                          \/ OnAccepted(n, m) \/ OnHeartbeat(n, m) \/ OnHeartbeatReply(n, m)
+                          \/ OnLearned(n, m) \/ CollectValue(n, m) \/ OnSnapshotInstalled(n, m)
+                          \/ OnReadQuery(n, m) \/ OnReadReport(n, m) \/ FinishRead(n, m)
+
+Log == INSTANCE ReplicatedLog WITH committed <- [n \in Node |-> node[n].committed]
+Refines == Log!Init /\ [][Log!Next]_vars
+
+\* A slot and a ballot identify a value. Promises as ranges rely on this.
+OneValuePerBallot ==
+    LET entries == {m.entry : m \in {a \in net : a.type = "Accept"}}
+    IN Cardinality(Ranges(entries)) = Cardinality(entries)
+
+\* What `validate` in recovery.rs demands of a disk, and that the disk holds the chosen values.
+DisksAreValid ==
+    \A n \in Node :
+        /\ \A e \in disk[n].log : e.ballot <= disk[n].ballot
+        /\ \A i \in (Len(node[n].snapshot) + 1)..disk[n].commit :
+            \E e \in At(disk[n].log, i) : e.value = chosen[i]
+
+\* All nodes that know the voters of a slot agree on them.
+VotersAgree ==
+    \A a, b \in Node : \A i \in (ChosenThrough(node[a]) + 1)..ConfigKnownThrough(node[b]) :
+        ChosenThrough(node[a]) > ChosenThrough(node[b])
+            => ConfigAt(node[a], i).voters = ConfigAt(node[b], i).voters
+=============================================================================
