@@ -7,6 +7,10 @@
 //! An entry is emitted only once it is durable in this node's own log. Otherwise a power loss could leave tables that
 //! are ahead of their log, and recovery could not tell that from a disk that lost writes.
 //!
+//! The ballot in which the node has learned of the commit must be durable too. A Raft follower may hold an entry of term
+//! 1, learn in term 3 that it is committed, and crash before term 3 is durable. If it had applied the entry, it would
+//! restart in term 2, and accept a leader of term 2 that contradicts its tables.
+//!
 //! Entries stay cached from their write until they are emitted. Entries that were evicted earlier are read from the log
 //! store, one request at a time. They need no ballot check: they are committed and durable, so the log holds their
 //! final value.
@@ -25,7 +29,7 @@ pub struct ApplyQueue {
     emitted: LogIndex,
     applied: LogIndex,
     cache: EntryCache,
-    // Writes in flight, each with its first entry.
+    // Writes in flight, each with the first index that must wait for it.
     writes: VecDeque<(WriteId, LogIndex)>,
     // The sizes of the entries that are emitted and not applied.
     unapplied: VecDeque<usize>,
@@ -87,11 +91,14 @@ impl ApplyQueue {
         id.0 >= READ_IDS_FROM
     }
 
-    /// Registers a write that is passed to the log store.
+    /// Registers a write that is passed to the log store. Call it before [`Self::commit_through`] for the same output.
     pub fn written(&mut self, write: &Write) {
         if let Some(from) = write.remove_from {
             self.cache.remove_from(from);
             self.last = self.last.min(from.previous()).max(self.commit);
+        }
+        if write.hard_state.is_some() {
+            self.writes.push_back((write.id, self.commit.next()));
         }
         let (Some(first), Some(last)) = (write.entries.first(), write.entries.last_index()) else { return };
         self.writes.push_back((write.id, first.index));
@@ -118,7 +125,7 @@ impl ApplyQueue {
         self.first_volatile().map_or(self.commit, |volatile| volatile.previous().min(self.commit))
     }
 
-    /// Returns the first index whose write is in flight.
+    /// Returns the first index that waits for a write in flight.
     fn first_volatile(&self) -> Option<LogIndex> {
         self.writes.iter().map(|(_, first)| *first).min()
     }
@@ -259,6 +266,19 @@ mod tests {
         assert_eq!(emitted(&mut queue, &limits).0, [], "the second write is in flight");
         queue.persisted(WriteId(2));
         assert_eq!(emitted(&mut queue, &limits).0, [1]);
+    }
+
+    #[test]
+    fn an_entry_waits_for_the_ballot_in_which_its_commit_was_learned() {
+        let (mut queue, limits) = (queue(), Limits::default());
+        queue.written(&write(1, entries(1..=2)));
+        queue.persisted(WriteId(1));
+        queue.commit_through(LogIndex(1));
+        queue.written(&Write { hard_state: Some("a new term".into()), ..write(2, Vec::new()) });
+        queue.commit_through(LogIndex(2));
+        assert_eq!(emitted(&mut queue, &limits).0, [1]);
+        queue.persisted(WriteId(2));
+        assert_eq!(emitted(&mut queue, &limits).0, [2]);
     }
 
     #[test]

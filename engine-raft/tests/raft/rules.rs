@@ -55,6 +55,18 @@ fn a_restart_keeps_term_and_vote() {
 // Replication.
 
 #[test]
+fn a_follower_applies_nothing_that_the_leader_of_its_stored_term_may_still_replace() {
+    let mut node = RaftNode::with_disk(1, disk(&[1], ballot(1, 9), 0));
+    node.receive(3, append(3, 3, log_id(1, 1, 9), vec![entry(2, 3, 3)], 2));
+    assert_eq!(node.commit(), 2);
+    node.apply();
+    node.restart(0);
+    // This message of a replaced leader has been under way since term 2.
+    node.receive(2, append(2, 2, log_start(), vec![entry(1, 2, 2)], 0));
+    assert_eq!((node.ballot().round, node.commit(), node.last()), (2, 0, 1));
+}
+
+#[test]
 fn an_entry_of_an_earlier_term_is_not_committed_by_counting_copies() {
     let mut node = RaftNode::with_disk(1, disk(&[1, 2], ballot(3, 0), 1));
     elect(&mut node);
