@@ -91,7 +91,7 @@ impl Register {
 /// A register without the value of its favourite, which is the slot's entry. Unless proposals compete, it has no value
 /// at all, so a step writes only a few bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct StoredRegister {
+pub struct StoredRegister {
     step: Step,
     first: Rank,
     better: Option<Rank>,

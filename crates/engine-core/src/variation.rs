@@ -38,6 +38,9 @@ pub trait Variation: Debug + Send + Sized + 'static {
     /// Creates the variation's state at each start of a node.
     fn new(config: &EngineConfig, now: MonoTime) -> Self;
 
+    /// Shows the variation what the node has stored, before the base protocol recovers from it.
+    fn on_recover(&mut self, _recovered: &Recovered) {}
+
     /// Replaces [`Protocol::step`].
     fn step(&mut self, base: &mut Self::Base, now: MonoTime, input: ProtocolInput<MessageOf<Self>>) {
         base.step(now, input);
@@ -97,7 +100,8 @@ impl<V: Variation> Protocol for Varied<V> {
     };
 
     fn recover(config: EngineConfig, recovered: Recovered, now: MonoTime) -> Result<Self, EngineError> {
-        let variation = V::new(&config, now);
+        let mut variation = V::new(&config, now);
+        variation.on_recover(&recovered);
         Ok(Varied { variation, base: V::Base::recover(config, recovered, now)? })
     }
 

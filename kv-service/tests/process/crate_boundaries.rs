@@ -104,6 +104,11 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
         &["consensus-api", "kv-api", "kv-cli", "kv-relay", "kv-service", "replica", "scenario", "simulator"],
         &["raft", "omnipaxos"],
     ),
+    (
+        "traces",
+        &["consensus-api", "engine-core", "engine-raft", "engine-multipaxos", "engine-quepaxa", "simulator"],
+        &["rocksdb", "quinn"],
+    ),
     ("mutants", &[], &["tokio", "rocksdb", "quinn"]),
     (
         "simulator",

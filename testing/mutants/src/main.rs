@@ -34,6 +34,9 @@ struct Arguments {
     /// Also print the results as a Markdown table
     #[arg(long)]
     table: bool,
+    /// Only build the program `traces` with all mutants, and print its path
+    #[arg(long, exclusive = true)]
+    traces: bool,
 }
 
 fn main() -> ExitCode {
@@ -55,6 +58,10 @@ fn run(arguments: &Arguments) -> Result<ExitCode> {
     let target = metadata.target_directory.as_std_path();
     let copy = target.join("mutants/source");
     source::copy_with_mutants(&metadata, &mutants, &copy)?;
+    if arguments.traces {
+        println!("{}", runner::build_traces(&copy, target)?.display());
+        return Ok(ExitCode::SUCCESS);
+    }
     let searches: Vec<Search<'_>> = selected.into_iter().flat_map(runner::searches).collect();
     let programs = Programs::build(&copy, target, &searches)?;
     let outcomes = runner::run_all(&programs, &searches);

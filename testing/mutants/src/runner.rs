@@ -183,6 +183,11 @@ impl Programs {
     }
 }
 
+/// Builds the program whose traces `spec/traces` checks.
+pub(crate) fn build_traces(copy: &Path, target: &Path) -> Result<PathBuf> {
+    Ok(build_tests(copy, target, &["traces_program"])?.remove("traces").ok_or("cargo has built no program `traces`")?)
+}
+
 /// Builds the selected tests. Returns them and the programs that they use, by name.
 fn build_tests(copy: &Path, target: &Path, tests: &[&str]) -> Result<BTreeMap<String, PathBuf>> {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));

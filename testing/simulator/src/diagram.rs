@@ -21,9 +21,10 @@ use std::{fs, io};
 
 use serde::Serialize;
 
+use crate::faults::plan::FaultPlan;
 use crate::protocol::Protocol;
 use crate::recording::Recording;
-use crate::schedule::{Case, record_case};
+use crate::schedule::{Case, Knobs, record_case};
 use crate::script::{self, ScriptFile, ScriptFileError};
 
 /// A page that cannot be made.
@@ -49,7 +50,8 @@ pub struct Page {
 #[derive(Debug)]
 enum Scenario {
     Script(ScriptFile),
-    Seed(Case),
+    /// A case, and the parameters and faults that replace those of its seed.
+    Seed(Case, Option<Box<(Knobs, FaultPlan)>>),
 }
 
 /// The run of one engine.
@@ -87,7 +89,12 @@ impl Page {
 
     /// Starts a page like [`Page::of_seed`], for a case with its own profile or number of nodes.
     pub fn of_case(case: Case) -> Page {
-        Page { scenario: Scenario::Seed(case), runs: Vec::new() }
+        Page { scenario: Scenario::Seed(case, None), runs: Vec::new() }
+    }
+
+    /// Starts a page like [`Page::of_case`], for a run of [`run_plan`](crate::schedule::run_plan).
+    pub fn of_plan(case: Case, knobs: Knobs, plan: FaultPlan) -> Page {
+        Page { scenario: Scenario::Seed(case, Some(Box::new((knobs, plan)))), runs: Vec::new() }
     }
 
     /// Runs the scenario with an engine, and adds the engine's diagram. A violation or a panic of the engine is not an
@@ -99,8 +106,9 @@ impl Page {
         let engine = P::label().to_string();
         self.runs.push(match &self.scenario {
             Scenario::Script(file) => scripted::run(file, engine, script::new_world::<P>)?,
-            Scenario::Seed(case) => {
-                let (recording, failure) = record_case::<P>(case);
+            Scenario::Seed(case, given) => {
+                let (knobs, plan) = given.as_deref().cloned().unwrap_or_else(|| case.draw::<P>());
+                let (recording, failure) = record_case::<P>(case, &knobs, &plan);
                 EngineRun { engine, failure, unmatched_lines: Vec::new(), recording }
             }
         });
@@ -117,7 +125,7 @@ impl Page {
         let is_cut_short = self.runs.iter().any(|run| run.recording.later_events > 0);
         match (&self.scenario, self.failures().is_empty()) {
             (_, false) => "The diagram of a failed engine ends with its violation.",
-            (Scenario::Seed(_), true) => "The seed passes, so the page shows the events around its last election.",
+            (Scenario::Seed(..), true) => "The seed passes, so the page shows the events around its last election.",
             (Scenario::Script(_), true) if is_cut_short => "The script passes. The page shows only its first events.",
             (Scenario::Script(_), true) => "The script passes.",
         }
@@ -137,7 +145,7 @@ impl Page {
                 scripted::check_matches(file, &self.runs)?;
                 scripted::outline(file)
             }
-            Scenario::Seed(case) => html::Outline::of_case(case),
+            Scenario::Seed(case, _) => html::Outline::of_case(case),
         };
         Ok(html::render(&outline, &self.runs)?)
     }

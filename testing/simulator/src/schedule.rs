@@ -74,6 +74,13 @@ impl Case {
         Case { seed, profile, nodes: None, unguarded: false }
     }
 
+    /// Draws the parameters and the faults of the run.
+    pub fn draw<P: Protocol>(&self) -> (Knobs, FaultPlan) {
+        let knobs = Knobs::draw_for::<P>(self);
+        let plan = FaultPlan::draw(self.seed, self.profile, knobs.nodes + knobs.spare_nodes);
+        (knobs, plan)
+    }
+
     pub fn flags(&self) -> String {
         let nodes = self.nodes.map(|nodes| format!(" --nodes {nodes}")).unwrap_or_default();
         let unguarded = if self.unguarded { " --unguarded" } else { "" };
@@ -99,8 +106,7 @@ pub fn run_plan<P: Protocol>(case: &Case, knobs: &Knobs, plan: &FaultPlan) -> Re
 /// Runs a case without the invariants, and checks only that the clients' history is linearizable. Returns a
 /// counterexample.
 pub fn check_clients_only<P: Protocol>(case: &Case) -> Option<String> {
-    let knobs = Knobs::draw_for::<P>(case);
-    let plan = FaultPlan::draw(case.seed, case.profile, knobs.nodes + knobs.spare_nodes);
+    let (knobs, plan) = case.draw::<P>();
     let mut run = Run::<P>::new(case, &knobs, &plan, EVENTS_MAX).ok()?;
     run.world.checks.mute();
     // A run that ends early, by a panic or without progress, still has a history.
@@ -125,8 +131,7 @@ pub fn replay<P: Protocol>(case: &Case) -> (Result<Report, Box<Failure>>, Vec<St
 }
 
 fn run_with_trace<P: Protocol>(case: &Case, events_max: usize) -> (Result<Report, Box<Failure>>, Vec<String>) {
-    let knobs = Knobs::draw_for::<P>(case);
-    let plan = FaultPlan::draw(case.seed, case.profile, knobs.nodes + knobs.spare_nodes);
+    let (knobs, plan) = case.draw::<P>();
     run_plan_with_trace::<P>(case, &knobs, &plan, events_max)
 }
 

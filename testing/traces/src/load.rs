@@ -1,0 +1,56 @@
+//! Adapts the run of a seed to what a model checker can follow, and to what the specifications describe.
+
+use std::time::Duration;
+
+use clap::ValueEnum;
+use consensus_api::OptionValue;
+use engine_multipaxos::options::RECONFIGURATION_WINDOW;
+use simulator::faults::plan::{Fault, FaultPlan};
+use simulator::schedule::Knobs;
+use simulator::{Case, Protocol};
+
+/// The pause between two operations of a light load, over all clients.
+const THINK: Duration = Duration::from_millis(30);
+const CLIENTS_MAX: u64 = 3;
+const BURST_COMMANDS_MAX: u32 = 10;
+const SNAPSHOT_ENTRIES_MAX: u64 = 20;
+const WINDOW_SLOTS_MAX: u64 = 16;
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Load {
+    /// Few clients and heartbeats, so that the faults happen within a few thousand lines
+    Light,
+    /// The load that the seed draws, which gives tens of thousands of lines
+    Full,
+}
+
+impl Load {
+    pub(crate) fn draw<P: Protocol>(self, case: &Case) -> (Knobs, FaultPlan) {
+        let (mut knobs, mut plan) = case.draw::<P>();
+        // In the specifications, a node keeps its disk, and the disk keeps what it has synced.
+        plan.faults.retain(|planned| !planned.fault.kind().is_permanent());
+        knobs.operator.iter_mut().for_each(|operator| operator.replaces_disks = false);
+        if self == Load::Light {
+            lighten(&mut knobs, &mut plan);
+        }
+        (knobs, plan)
+    }
+}
+
+fn lighten(knobs: &mut Knobs, plan: &mut FaultPlan) {
+    knobs.heartbeats = 4;
+    knobs.workload.clients = knobs.workload.clients.min(CLIENTS_MAX);
+    knobs.workload.think = THINK * u32::try_from(knobs.workload.clients).unwrap_or(1);
+    knobs.steady_load_interval = knobs.steady_load_interval.map(|_| 10 * THINK);
+    if knobs.takes_snapshots {
+        knobs.snapshots.entries = knobs.snapshots.entries.min(SNAPSHOT_ENTRIES_MAX);
+        knobs.snapshots.tail_entries = knobs.snapshots.tail_entries.min(SNAPSHOT_ENTRIES_MAX / 4);
+    }
+    let window = knobs.options.number(&RECONFIGURATION_WINDOW).min(WINDOW_SLOTS_MAX);
+    knobs.options.set(&RECONFIGURATION_WINDOW, OptionValue::Number(window));
+    for planned in &mut plan.faults {
+        if let Fault::Burst(_, burst) = &mut planned.fault {
+            burst.commands = burst.commands.min(BURST_COMMANDS_MAX);
+        }
+    }
+}
