@@ -41,7 +41,7 @@ class TlaChecker:
 class Tlc:
     """The command of TLC, and patterns for its output."""
 
-    command = ["java", "-XX:+UseParallelGC", "-Xmx2g", "-cp", JAR and Path(JAR).resolve(), "tlc2.TLC", "-deadlock"]
+    command = ["java", "-XX:+UseSerialGC", "-Xmx2g", "-cp", JAR and Path(JAR).resolve(), "tlc2.TLC", "-deadlock"]
     config = "-config"
     graph = []
     complete = r"^Model checking completed\. No error has been found\."
@@ -186,7 +186,13 @@ def parse_options():
     return options
 
 
-def install_tla_checker():
+def checker_name():
+    return "TLC" if JAR else f"tla-checker {VERSION}"
+
+
+def install_checker():
+    if CHECKER is Tlc or CHECKER.command[0].exists():
+        return
     print(f"installing tla-checker {VERSION} in {TOOLS}; this takes minutes, once", flush=True)
     command = ["cargo", "install", "--quiet", "--locked", "--root", TOOLS, "--version", VERSION, "--bin", "tla"]
     subprocess.run([*command, "tla-checker"], check=True)
@@ -194,8 +200,7 @@ def install_tla_checker():
 
 def main():
     options = parse_options()
-    if CHECKER is TlaChecker and not CHECKER.command[0].exists():
-        install_tla_checker()
+    install_checker()
     start, results = time.monotonic(), []
 
     def report(spec, passed, line):
@@ -210,8 +215,7 @@ def main():
     if not options.model and not options.bug:
         for spec, catalogue in options.catalogues.items():
             report(spec, *check_lists(spec, catalogue, options.checks))
-    checker = "TLC" if JAR else f"tla-checker {VERSION}"
-    print(f"{sum(results)} of {len(results)} checks passed in {time.monotonic() - start:.0f} s with {checker}")
+    print(f"{sum(results)} of {len(results)} checks passed in {time.monotonic() - start:.0f} s with {checker_name()}")
     return 0 if all(results) else 1
 
 

@@ -1,0 +1,27 @@
+-------------------------------- MODULE Trace --------------------------------
+(* What the trace modules of all engines share. A translator writes the module Steps, whose sequence
+   `Steps` has a record for each step of a run. An engine's trace module defines TraceInit, and a
+   TraceNext that takes the current step through an action of the specification.
+
+   The runner reads what this module prints. It accepts a trace only if the checker has reported the
+   last step as passed, so a checker that stops for any other reason accepts nothing. *)
+EXTENDS Integers, Sequences, TLC, Steps
+
+VARIABLE position \* The number of the next step.
+
+HasStep == position <= Len(Steps)
+Current == Steps[position]
+
+(* Must be the last conjunct of a step, because a checker evaluates conjuncts in order. *)
+Advance == position' = position + 1 /\ PrintT(<<"passed", position>>)
+
+(* Holds if two records are equal in each field of the first. Otherwise it prints the others. *)
+Agree(specification, engine) ==
+    {field \in DOMAIN specification :
+        IF specification[field] = engine[field] THEN FALSE
+        ELSE PrintT(<<"differs", position, field, specification[field], engine[field]>>)} = {}
+
+(* Holds if the condition holds. Otherwise it prints what is wrong, and the value in question. *)
+Require(condition, problem, value) ==
+    IF condition THEN TRUE ELSE ~PrintT(<<"fails", position, problem, value>>)
+=============================================================================

@@ -1,0 +1,76 @@
+"""The base of the translators, which turn the lines of a run into the steps of a specification.
+
+A translator only chooses actions and their parameters. The rules are in the specification, and the checker applies them.
+"""
+
+import re
+from collections import Counter
+
+
+class NoAction(Exception):
+    """The engine has done something that no action of the specification describes. This rejects the trace."""
+
+
+class Function(dict):
+    """A TLA+ function, with keys of any kind. A plain dict is a record."""
+
+
+def tla(value):
+    """Writes a value in TLA+. A list or a tuple is a sequence."""
+    match value:
+        case bool():
+            return "TRUE" if value else "FALSE"
+        case int():
+            assert abs(value) < 1 << 31, f"TLC has no integer {value}"
+            return str(value)
+        case str():
+            return f'"{value}"'
+        case Function() if value:
+            return "(" + " @@ ".join(f"{tla(key)} :> {tla(item)}" for key, item in value.items()) + ")"
+        case dict() if value:
+            return "[" + ",".join(f"{key}|->{tla(item)}" for key, item in value.items()) + "]"
+        case set() | frozenset():
+            return "{" + ",".join(sorted(map(tla, value))) + "}"
+        case list() | tuple() | dict():
+            return "<<" + ",".join(map(tla, value)) + ">>"
+    raise TypeError(f"TLA+ has no value like {value!r}")
+
+
+def variant(value):
+    """Returns the name and the fields of a Rust enum in JSON."""
+    return (value, None) if isinstance(value, str) else next(iter(value.items()))
+
+
+def snake_case(name):
+    return re.sub(r"(?<=[a-z])(?=[A-Z])", "_", name).lower()
+
+
+class Translator:
+    """Calls `on_KIND(line)` for each line, such as `on_snapshot_installed`. That method adds steps, or skips the line."""
+
+    # The trace module, which defines TraceInit and TraceNext.
+    MODULE = None
+    # Each kind of line or message that has no action, and why.
+    SKIPPED = {}
+
+    def __init__(self, start):
+        self.start = start
+        self.line = None
+        # Each step, with the line that it comes from.
+        self.steps = []
+        self.skipped = Counter()
+
+    def constants(self):
+        """Returns the values of the specification's constants. It is called after the last line."""
+        raise NotImplementedError
+
+    def translate(self, lines):
+        for self.line in lines:
+            getattr(self, f"on_{snake_case(self.line['kind'])}")(self.line)
+
+    def step(self, action, **parameters):
+        self.steps.append((self.line, {"action": action, "node": self.line["node"], **parameters}))
+
+    def skip(self, kind):
+        assert kind in self.SKIPPED, f"{kind} has no action, and no reason in SKIPPED"
+        self.skipped[kind] += 1

@@ -1,0 +1,105 @@
+#!/usr/bin/env python3
+"""Checks runs of the simulator against the engines' specifications; see README.md in this directory."""
+
+import argparse
+import json
+import os
+import subprocess
+import sys
+import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from pathlib import Path
+
+import mutants
+from verdict import HERE, PROFILES, CheckerError, Run, validate
+from check import checker_name, install_checker
+
+ENGINES = ["raft", "paxos", "quepaxa"]
+TARGET = HERE.parent.parent / "target"
+
+
+def seed_range(text):
+    first, _, end = text.partition("..")
+    seeds = range(int(first), int(end) if end else int(first) + 1)
+    if not seeds:
+        raise argparse.ArgumentTypeError(f"{text} has no seed; END is excluded")
+    return seeds
+
+
+def parse_options():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--engine", choices=ENGINES, action="append", help="may be repeated; by default all")
+    parser.add_argument("--seeds", type=seed_range, default="1..11", metavar="FIRST[..END]", help="END is excluded")
+    parser.add_argument("--profile", help="the simulator's profile; by default it depends on the seed")
+    parser.add_argument("--lines", type=int, default=6000, help="end each run after this many lines")
+    parser.add_argument("--load", choices=["light", "full"], default="light", help="`full` is the seed's own load")
+    parser.add_argument("--mutants", nargs="*", metavar="NAME", help="try the seeds on these mutants, or on all")
+    parser.add_argument("--program", type=Path, help="a built `traces`; by default the one in target/release")
+    parser.add_argument("--keep", type=Path, metavar="DIRECTORY", help="keep the checker's files for the last seed")
+    parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="runs at a time; by default one per core")
+    options = parser.parse_args()
+    if not options.program and options.mutants is not None:
+        command = "cargo run --quiet --release --package mutants -- --traces".split()
+        options.program = Path(subprocess.run(command, cwd=HERE, check=True, stdout=subprocess.PIPE, text=True).stdout.strip())
+    options.program = options.program or TARGET / "release/traces"
+    if not options.program.exists():
+        parser.error(f"{options.program} does not exist; `make spec` builds it")
+    return options
+
+
+def runs_of(engine, options):
+    profile = lambda seed: options.profile or PROFILES[seed % len(PROFILES)]
+    return [Run(options.program, engine, seed, profile(seed), options.lines, options.load) for seed in options.seeds]
+
+
+def describe_rejection(verdict):
+    """Names the line and what differs, and draws the messages before it."""
+    run, line = verdict.run, verdict.rejected
+    page = TARGET / f"traces/{run.engine}-{run.profile}-{run.seed}.html"
+    page.parent.mkdir(parents=True, exist_ok=True)
+    replace(run, lines=line["line"]).execute(f"--page={page}")
+    details = [*verdict.reasons, f"the line: {json.dumps(line)}", f"the diagram: {page.as_uri()}"]
+    heading = f"REJECTED {run} at line {line['line']}, {line['kind']} of node {line['node']}"
+    return "\n  ".join([heading, *(detail[:2000] for detail in details)])
+
+
+def try_run(run, keep):
+    """Returns the verdict if the trace is accepted, and the report on the run."""
+    try:
+        verdict = validate(run, keep)
+    except CheckerError as error:
+        return None, f"FAILED {run}: {error}"
+    if verdict.rejected:
+        return None, describe_rejection(verdict)
+    failure = f"; the simulator has ended the run: {verdict.failure[:200]}" if verdict.failure else ""
+    return verdict, f"ok     {run}: {verdict.lines:,} lines, {verdict.actions.total():,} steps{failure}"
+
+
+def check_engine(engine, options):
+    """Returns whether all traces are accepted."""
+    accepted, start = [], time.monotonic()
+    with ThreadPoolExecutor(options.jobs) as pool:
+        for verdict, report in pool.map(lambda run: try_run(run, options.keep), runs_of(engine, options)):
+            accepted += [verdict] if verdict else []
+            print(report, flush=True)
+    for name in "actions", "skipped":
+        total = sum((getattr(verdict, name) for verdict in accepted), Counter())
+        print(f"{engine}, {name}: {', '.join(f'{kind} {count:,}' for kind, count in sorted(total.items()))}")
+    seconds = time.monotonic() - start
+    print(f"{engine}: {len(accepted)} of {len(options.seeds)} traces accepted in {seconds:.0f} s by {checker_name()}")
+    return len(accepted) == len(options.seeds)
+
+
+def main():
+    options = parse_options()
+    install_checker()
+    engines = options.engine or ENGINES
+    if options.mutants is not None:
+        return 0 if mutants.check({engine: runs_of(engine, options) for engine in engines}, options) else 1
+    return 0 if all([check_engine(engine, options) for engine in engines]) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

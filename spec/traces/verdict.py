@@ -1,0 +1,119 @@
+"""Runs one seed, translates its trace, and asks the model checker for its verdict."""
+
+import importlib
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+from collections import Counter
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from translator import NoAction, tla
+
+HERE = Path(__file__).resolve().parent
+sys.path.append(str(HERE.parent))
+from check import CHECKER, TlaChecker
+
+# Seeds take these profiles in turn. All but `partition` and `stall` can crash nodes.
+PROFILES = ["members", "swarm", "partition", "quorum", "disk", "members", "lease", "swarm", "stall", "clock"]
+# A trace is one long path. TLC has checked it before its optimising compiler would pay off.
+FLAGS = ["--max-depth", "5000000"] if CHECKER is TlaChecker else ["-workers", "1", "-fpmem", "0.05", "-checkpoint", "0"]
+JAVA_OPTIONS = "-XX:TieredStopAtLevel=1 -Xss64m"
+
+
+class CheckerError(Exception):
+    """The checker has stopped without a verdict."""
+
+
+@dataclass(frozen=True)
+class Run:
+    """The arguments of the program `traces`."""
+
+    program: Path
+    engine: str
+    seed: int
+    profile: str
+    lines: int
+    load: str = "light"
+    mutant: str | None = None
+
+    def __str__(self):
+        return f"{self.engine}, seed {self.seed} ({self.profile})"
+
+    def execute(self, *more):
+        arguments = [f"--{name}={getattr(self, name)}" for name in ("engine", "seed", "profile", "lines", "load")]
+        environment = {**os.environ, "MUTANT": self.mutant or ""}
+        process = subprocess.run([self.program, *arguments, *more], env=environment, capture_output=True, text=True)
+        if process.returncode:
+            raise CheckerError(f"{self.program.name} has failed: {process.stderr}")
+        return [json.loads(line) for line in process.stdout.splitlines()]
+
+
+@dataclass
+class Verdict:
+    run: Run
+    # The number of lines of the trace, and the failure with which the simulator's own checks have ended it.
+    lines: int
+    failure: str | None
+    actions: Counter
+    skipped: Counter
+    # The line that is rejected, and why.
+    rejected: dict | None = None
+    reasons: list = field(default_factory=list)
+
+
+def validate(run, keep=None):
+    """Returns the verdict on a run. The checker's files stay in the directory `keep`, if there is one."""
+    start, *lines, end = run.execute()
+    translator = importlib.import_module(run.engine).TRANSLATOR(start)
+    untranslated = None
+    try:
+        translator.translate(lines)
+    except NoAction as error:
+        untranslated = translator.line, [f"no action describes this: {error}"]
+    with tempfile.TemporaryDirectory(prefix="trace-") as name:
+        output = check(translator, Path(name))
+        if keep:
+            shutil.copytree(name, keep, dirs_exist_ok=True)
+    actions = Counter(step["action"] for _, step in translator.steps)
+    rejection = find_rejection(output, translator.steps) or untranslated or ()
+    return Verdict(run, len(lines), end["failure"], actions, translator.skipped, *rejection)
+
+
+def check(translator, directory):
+    """Returns the checker's output."""
+    for file in *HERE.glob("*.tla"), *HERE.parent.glob("*.tla"):
+        shutil.copy(file, directory)
+    steps = ",\n".join(tla(step) for _, step in translator.steps)
+    (directory / "Steps.tla").write_text(f"---- MODULE Steps ----\nEXTENDS Integers, TLC\nSteps == <<\n{steps}>>\n====\n")
+    constants = "".join(f"    {name} = {tla(value)}\n" for name, value in translator.constants().items())
+    (directory / "Trace.cfg").write_text(f"INIT TraceInit\nNEXT TraceNext\nCONSTANTS\n{constants}")
+    command = [*CHECKER.command, *FLAGS, CHECKER.config, "Trace.cfg", f"{translator.MODULE}.tla"]
+    environment = {**os.environ, "JDK_JAVA_OPTIONS": JAVA_OPTIONS}
+    with open(directory / "output", "w") as output:
+        subprocess.run(command, cwd=directory, env=environment, stdout=output, stderr=output)
+    return (directory / "output").read_text()
+
+
+def find_rejection(output, steps):
+    """Returns the line of the first step that has not passed and the reasons, or None if all steps have passed."""
+    passed = max(map(int, re.findall(r'<< ?"passed", (\d+) ?>>', output)), default=0)
+    if not re.search(CHECKER.complete, output, re.M) or re.search(r"^ *warning\b", output, re.M | re.I):
+        error = re.sub(r'.*"passed", \d+.*\n', "", output[max(output.lower().find("error"), 0) :])
+        place = f" at line {steps[passed][0]['line']}, {tla(steps[passed][1])[:500]}" if passed < len(steps) else ""
+        raise CheckerError(f"the checker has stopped{place}:\n{error[:2000]}")
+    if passed == len(steps):
+        return None
+    line, step = steps[passed]
+    # TLC breaks a long value into indented lines.
+    printed = re.sub(r"\n +", " ", output)
+    found = re.findall(rf'<< ?"(differs|fails)", {passed + 1}, "(.*?)", (.*?) ?>>$', printed, re.M)
+    reasons = [
+        f"`{what}` differs; specification and engine: {values}" if kind == "differs" else f"{what}: {values}"
+        for kind, what, values in dict.fromkeys(found)
+    ]
+    return line, reasons or [f"the action is not enabled: {tla(step)}"]
