@@ -50,6 +50,8 @@ class Translator:
 
     # The trace module, which defines TraceInit and TraceNext.
     MODULE = None
+    # The default length of a trace. It must reach well into the faults, which last from the second to the seventh second.
+    LINES = 6000
     # Each kind of line or message that has no action, and why.
     SKIPPED = {}
 

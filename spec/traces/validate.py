@@ -13,7 +13,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import mutants
-from verdict import HERE, PROFILES, CheckerError, Run, validate
+from verdict import HERE, PROFILES, CheckerError, Run, translator_of, validate
 from check import checker_name, install_checker
 
 ENGINES = ["raft", "paxos", "quepaxa"]
@@ -33,7 +33,7 @@ def parse_options():
     parser.add_argument("--engine", choices=ENGINES, action="append", help="may be repeated; by default all")
     parser.add_argument("--seeds", type=seed_range, default="1..11", metavar="FIRST[..END]", help="END is excluded")
     parser.add_argument("--profile", help="the simulator's profile; by default it depends on the seed")
-    parser.add_argument("--lines", type=int, default=6000, help="end each run after this many lines")
+    parser.add_argument("--lines", type=int, help="end each run after this many lines; each engine has a default")
     parser.add_argument("--load", choices=["light", "full"], default="light", help="`full` is the seed's own load")
     parser.add_argument("--mutants", nargs="*", metavar="NAME", help="try the seeds on these mutants, or on all")
     parser.add_argument("--program", type=Path, help="a built `traces`; by default the one in target/release")
@@ -51,7 +51,8 @@ def parse_options():
 
 def runs_of(engine, options):
     profile = lambda seed: options.profile or PROFILES[seed % len(PROFILES)]
-    return [Run(options.program, engine, seed, profile(seed), options.lines, options.load) for seed in options.seeds]
+    lines = options.lines or translator_of(engine).LINES
+    return [Run(options.program, engine, seed, profile(seed), lines, options.load) for seed in options.seeds]
 
 
 def describe_rejection(verdict):

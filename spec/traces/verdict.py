@@ -66,10 +66,14 @@ class Verdict:
     reasons: list = field(default_factory=list)
 
 
+def translator_of(engine):
+    return importlib.import_module(engine).TRANSLATOR
+
+
 def validate(run, keep=None):
     """Returns the verdict on a run. The checker's files stay in the directory `keep`, if there is one."""
     start, *lines, end = run.execute()
-    translator = importlib.import_module(run.engine).TRANSLATOR(start)
+    translator = translator_of(run.engine)(start)
     untranslated = None
     try:
         translator.translate(lines)

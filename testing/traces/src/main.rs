@@ -83,6 +83,8 @@ fn run<P: DescribedProtocol>(arguments: &Arguments) -> Result<(), PageError> {
     }
     println!("{}", line::start(&case, &knobs));
     let failure = run_plan::<TracedEngine<P>>(&case, &knobs, &plan).err().map(|failure| failure.what);
-    println!("{}", line::end(failure.filter(|what| !what.contains(traced::LAST_LINE))));
+    // The simulator misses the faults and the load that `Load` has removed.
+    let is_expected = |what: &str| what.contains(traced::LAST_LINE) || what.starts_with("vacuous:");
+    println!("{}", line::end(failure.filter(|what| !is_expected(what))));
     Ok(())
 }
