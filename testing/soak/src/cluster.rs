@@ -135,12 +135,12 @@ impl Cluster {
         let (http, since) = (self.client(nodes)?, Instant::now());
         let native = self.processes.client_builder(&self.members()).request_timeout(REQUEST_TIMEOUT);
         let options = WriteOptions { timeout: REQUEST_TIMEOUT, ..WriteOptions::default() };
-        let written = within(limit, async || {
-            http.put(b"served", Bytes::from_static(b"yes"), options).await.ok()?;
-            let client = native.clone().connect().await.ok()?;
-            client.put("served", "yes").await.ok()
-        });
-        Ok(written.await.map(|_| since.elapsed()))
+        // The two clients run side by side. In a row, their time would grow with the number of APIs.
+        let (by_http, by_native) = tokio::join!(
+            within(limit, async || http.put(b"served", Bytes::from_static(b"yes"), options).await.ok()),
+            within(limit, async || native.clone().connect().await.ok()?.put("served", "yes").await.ok()),
+        );
+        Ok(by_http.and(by_native).map(|_| since.elapsed()))
     }
 
     /// Waits until all members are ready. Returns the members that are not ready in time.
