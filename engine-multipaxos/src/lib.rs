@@ -94,6 +94,7 @@
 //! transfer.rs            leadership transfer
 //! snapshot.rs            log compaction
 //! recovery.rs            restart
+//! projection.rs          the state that is compared with the specification
 //! role.rs · log.rs · message.rs · options.rs
 //! extensions/
 //!   quorum_reads.rs      reads without a leader
@@ -114,6 +115,7 @@ mod open_slots;
 pub mod options;
 mod prepare_new_config;
 mod prepare_phase;
+mod projection;
 mod promises;
 mod queued_proposals;
 mod reads;

@@ -1,11 +1,13 @@
 //! The lines of a trace. Each is an object whose `kind` names a call of [`Protocol`] or an input, or is `Start` or `End`.
 
+use std::any::Any;
 use std::collections::BTreeMap;
 
 use consensus_api::{
     EngineConfig, HardState, LogIndex, LogTime, Payload, Protocol, ProtocolInput, ProtocolOutput, Recovered, Write,
     codec,
 };
+use engine_multipaxos::MultiPaxosProtocol;
 use engine_multipaxos::options::RECONFIGURATION_WINDOW;
 use engine_quepaxa::register::StoredRegister;
 use serde::Serialize;
@@ -96,6 +98,7 @@ pub(crate) fn state<P: Protocol>(protocol: &P) -> Value {
         "base": status.base_index,
         "voters": status.membership.voters,
         "progress": status.progress,
+        "paxos": (protocol as &dyn Any).downcast_ref::<MultiPaxosProtocol>().map(MultiPaxosProtocol::projection),
     })
 }
 

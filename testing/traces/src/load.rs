@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use consensus_api::OptionValue;
-use engine_multipaxos::options::RECONFIGURATION_WINDOW;
+use engine_multipaxos::options::{IMMEDIATE_CHANGES, RECONFIGURATION_WINDOW};
 use simulator::faults::plan::{Fault, FaultPlan};
 use simulator::schedule::Knobs;
 use simulator::{Case, Protocol};
@@ -30,6 +30,8 @@ impl Load {
         // In the specifications, a node keeps its disk, and the disk keeps what it has synced.
         plan.faults.retain(|planned| !planned.fault.kind().is_permanent());
         knobs.operator.iter_mut().for_each(|operator| operator.replaces_disks = false);
+        // The specification of Multi-Paxos has only the default of this option.
+        knobs.options.set(&IMMEDIATE_CHANGES, OptionValue::Bool(true));
         if self == Load::Light {
             lighten(&mut knobs, &mut plan);
         }
