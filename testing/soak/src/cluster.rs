@@ -19,12 +19,11 @@ use tokio::net::unix::pipe;
 
 use crate::damage::damage_table_file;
 use crate::live_data::{HISTORY_BYTES, MEMORY_BYTES, SNAPSHOT_BYTES};
+use crate::run::Run;
 use crate::schedule::Profile;
 use crate::{BoxError, Engine};
 
 pub(crate) const PERMANENT: [u64; 2] = [1, 2];
-/// These flags make snapshots so frequent that new nodes and nodes that were down need a snapshot.
-const FLAGS: [&str; 4] = ["--snapshot-entries", "5000", "--log-tail-entries", "1000"];
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const READY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -61,6 +60,13 @@ pub(crate) fn clock_beside(disk: &Disk) -> Clock {
     Clock::at(disk.root().with_file_name("clock"))
 }
 
+/// Returns flags that make snapshots so frequent that new nodes and nodes that were down need a snapshot, also if the
+/// clients are throttled.
+fn snapshot_flags(throttle: u32) -> [String; 2] {
+    let (entries, tail_entries) = (5000_u32.div_ceil(throttle), 1000_u32.div_ceil(throttle));
+    [format!("--snapshot-entries={entries}"), format!("--log-tail-entries={tail_entries}")]
+}
+
 /// Returns the flags that the model of a long run assumes. With them, the caches and the history fill within minutes.
 fn long_flags() -> Vec<String> {
     let (memory_mb, history_mb) = (MEMORY_BYTES >> 20, HISTORY_BYTES >> 20);
@@ -76,19 +82,14 @@ fn disk_dir(directory: &Path, id: u64) -> PathBuf {
 }
 
 impl Cluster {
-    pub(crate) async fn start(
-        program: &Path,
-        engine: &str,
-        seed: u64,
-        profile: Profile,
-        directory: &Path,
-    ) -> Result<Cluster, BoxError> {
+    pub(crate) async fn start(program: &Path, run: &Run, directory: &Path) -> Result<Cluster, BoxError> {
+        let Run { engine, seed, profile, throttle, .. } = *run;
         let (count, flags) = match profile {
             Profile::Changing => (3, Vec::new()),
             Profile::Long => (5, long_flags()),
         };
         let mut processes = LocalCluster::new(program, engine, count, directory)?;
-        processes.flags = FLAGS.map(str::to_owned).into_iter().chain(flags).collect();
+        processes.flags = snapshot_flags(throttle).into_iter().chain(flags).collect();
         processes.enable_etcd()?;
         processes.add_relay(seed).await?;
         let mut cluster = Cluster {

@@ -86,7 +86,7 @@ impl Run {
         findings: &Arc<Findings>,
         report: &mut Report,
     ) -> Result<(), BoxError> {
-        let mut cluster = Cluster::start(program, self.engine, self.seed, self.profile, directory).await?;
+        let mut cluster = Cluster::start(program, self, directory).await?;
         let data = match self.profile {
             Profile::Long => Some(DataCheck::start(self, &cluster, findings).await?),
             Profile::Changing => None,
