@@ -15,6 +15,8 @@ const CLIENTS_MAX: u64 = 3;
 const BURST_COMMANDS_MAX: u32 = 10;
 const SNAPSHOT_ENTRIES_MAX: u64 = 20;
 const WINDOW_SLOTS_MAX: u64 = 16;
+/// QuePaxa omits a command of more than 1 KiB from later messages. The simulator's own values are smaller.
+const LARGE_VALUE_BYTES_MAX: u64 = 3000;
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Load {
@@ -32,6 +34,9 @@ impl Load {
         knobs.operator.iter_mut().for_each(|operator| operator.replaces_disks = false);
         // The specification of Multi-Paxos has only the default of this option.
         knobs.options.set(&IMMEDIATE_CHANGES, OptionValue::Bool(true));
+        if P::ENGINES.first().appends_at_any_node && case.seed.is_multiple_of(3) {
+            knobs.workload.value_bytes_max = LARGE_VALUE_BYTES_MAX;
+        }
         if self == Load::Light {
             lighten(&mut knobs, &mut plan);
         }
