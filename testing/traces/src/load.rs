@@ -9,6 +9,8 @@ use simulator::faults::plan::{Fault, FaultPlan};
 use simulator::schedule::Knobs;
 use simulator::{Case, Protocol};
 
+use crate::contention;
+
 /// The pause between two operations of a light load, over all clients.
 const THINK: Duration = Duration::from_millis(30);
 const CLIENTS_MAX: u64 = 3;
@@ -39,6 +41,11 @@ impl Load {
         }
         if self == Load::Light {
             lighten(&mut knobs, &mut plan);
+            // Only Multi-Paxos has both a leader and independent slots. Half of its seeds get contention.
+            let engine = P::ENGINES.first();
+            if engine.has_independent_slots && !engine.appends_at_any_node && case.seed % 4 >= 2 {
+                contention::add(case.seed, &mut knobs, &mut plan);
+            }
         }
         (knobs, plan)
     }

@@ -7,6 +7,7 @@
 //!            parameters                protocol      as JSON
 //! ```
 
+mod contention;
 mod line;
 mod load;
 mod traced;
