@@ -1,7 +1,7 @@
 //! Adds faults that make leaders change while slots are open.
 //!
 //! Under a light load, a new leader rarely inherits a value, and almost never finds a hole or two values in one slot.
-//! The rules of phase 1 in Multi-Paxos matter only in these cases.
+//! Rules such as those of phase 1 in Multi-Paxos matter only in these cases.
 
 use std::time::Duration;
 

@@ -36,14 +36,12 @@ impl Load {
         knobs.operator.iter_mut().for_each(|operator| operator.replaces_disks = false);
         // The specification of Multi-Paxos has only the default of this option.
         knobs.options.set(&IMMEDIATE_CHANGES, OptionValue::Bool(true));
-        if P::ENGINES.first().appends_at_any_node && case.seed.is_multiple_of(3) {
+        if case.seed.is_multiple_of(3) {
             knobs.workload.value_bytes_max = LARGE_VALUE_BYTES_MAX;
         }
         if self == Load::Light {
             lighten(&mut knobs, &mut plan);
-            // Only Multi-Paxos has both a leader and independent slots. Half of its seeds get contention.
-            let engine = P::ENGINES.first();
-            if engine.has_independent_slots && !engine.appends_at_any_node && case.seed % 4 >= 2 {
+            if case.seed % 4 >= 2 {
                 contention::add(case.seed, &mut knobs, &mut plan);
             }
         }
