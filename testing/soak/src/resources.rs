@@ -2,10 +2,14 @@
 //!
 //! Caches fill in the first third of a run. The median of the last third is compared with the median of the second
 //! third, so peaks during faults do not count.
+//!
+//! The number of the store's files follows the data, which grows and shrinks in a run. So one descriptor for each of these
+//! files does not count here; [`live_data`](crate::live_data) limits them. A deleted file that is still open counts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 
-use procfs::process::Process;
+use procfs::process::{FDTarget, Process};
 
 use crate::findings::Findings;
 
@@ -24,8 +28,19 @@ impl Usage {
     pub(crate) fn of(pid: u32) -> Option<Usage> {
         let process = Process::new(pid.cast_signed()).ok()?;
         let resident_kb = process.status().ok()?.vmrss?;
-        Some(Usage { resident_mb: resident_kb >> 10, descriptors: process.fd_count().ok()? as u64 })
+        let targets = process.fd().ok()?.flatten().map(|descriptor| descriptor.target);
+        Some(Usage { resident_mb: resident_kb >> 10, descriptors: count_beyond_data_files(targets) })
     }
+}
+
+fn count_beyond_data_files(targets: impl Iterator<Item = FDTarget>) -> u64 {
+    // The name of a deleted file ends with " (deleted)".
+    let is_data_file =
+        |path: &Path| path.extension().is_some_and(|extension| extension == "sst" || extension == "blob");
+    let mut seen = BTreeSet::<PathBuf>::new();
+    let is_first_of_file =
+        |target: FDTarget| matches!(target, FDTarget::Path(it) if is_data_file(&it) && seen.insert(it.clone()));
+    targets.map(is_first_of_file).filter(|is_first| !is_first).count() as u64
 }
 
 /// The samples of each node, one per step.
@@ -81,6 +96,13 @@ mod tests {
     #[test]
     fn a_running_process_has_memory_and_descriptors() {
         assert!(Usage::of(std::process::id()).is_some_and(|usage| usage.resident_mb > 0 && usage.descriptors >= 3));
+    }
+
+    #[test]
+    fn a_data_file_counts_only_if_it_is_deleted_or_open_twice() {
+        let count = |names: &[&str]| count_beyond_data_files(names.iter().map(|name| FDTarget::Path(name.into())));
+        assert_eq!(count(&["1.sst", "2.blob"]), 0);
+        assert_eq!(count(&["1.sst", "1.sst", "2.blob (deleted)", "3.log"]), 3);
     }
 
     #[test]
