@@ -89,6 +89,7 @@ NewNode ==
      disk |-> [term |-> 0, vote |-> Nobody, log |-> <<>>, commit |-> 0],
      writes |-> <<>>,        \* The writes in flight, oldest first, each as the resulting disk.
      held |-> {},            \* Each `message` that waits for the first `after` writes in flight.
+     entered |-> {},         \* Each `term` that is not durable yet, with the `commit` index before.
      tables |-> <<>>,        \* The entries whose effects the state machine has stored durably.
      installing |-> FALSE]   \* Whether the tables are a snapshot that the engine has yet to see.
 
@@ -105,9 +106,7 @@ TakeWrite(s) ==
 BallotWrite(s) == Cardinality({i \in 0..Len(s.writes) : ~HasBallot(Disks(s)[i + 1], s)})
 
 (* An entry is durable only if no write in flight replaces it, even temporarily. *)
-PersistedIndex(s) ==
-    Highest({i \in 0..Len(s.log) :
-        \A w \in 1..(Len(s.writes) + 1) : Has(Disks(s)[w].log, i, TermAt(s.log, i))})
+IsDurable(s, i) == \A w \in 1..(Len(s.writes) + 1) : Has(Disks(s)[w].log, i, TermAt(s.log, i))
 
 (* What is synced before which message. An AppendReply waits for the latest write even if the
    Append changed nothing, because its entries may still be in flight. An Append waits for nothing:
@@ -136,7 +135,8 @@ BecomeFollower(s) == [s EXCEPT !.role = "follower", !.lead = NoLead]
 AdvanceTerm(s, term) ==
     IF term <= s.term THEN s
     ELSE [BecomeFollower(s) EXCEPT !.term = term, !.vote = Nobody,
-                                   !.follower = NewFollower(s.commit)]
+                                   !.follower = NewFollower(s.commit),
+                                   !.entered = @ \cup {[term |-> term, commit |-> s.commit]}]
 
 AppendEntry(s, command, config) ==
     [s EXCEPT !.log = Append(@, [term |-> s.term, command |-> command, config |-> config])]
@@ -204,9 +204,9 @@ Replicate(n, peers, ranges, notified) ==
    (figure 8): a leader of term 3 finds its entry of term 1 on a majority, but a node with an entry
    of term 2 at that index can still be elected, and overwrites it. *)
 AdvanceCommit(n, s) ==
-    LET match == [s.lead.match EXCEPT ![n] = PersistedIndex(s)]
-        stored == {i \in (s.commit + 1)..Len(s.log) :
-                      IsWriteQuorum({p \in Node : match[p] >= i}, ConfigOf(s.log))}
+    LET Holders(i) == {p \in Node : IF p = n THEN IsDurable(s, i) ELSE s.lead.match[p] >= i}
+        config == ConfigOf(s.log)
+        stored == {i \in (s.commit + 1)..Len(s.log) : IsWriteQuorum(Holders(i), config)}
     IN [s EXCEPT !.commit = Highest({@} \cup {i \in stored : s.log[i].term = s.term})]
 
 OnAppendReply(m) ==
@@ -217,7 +217,9 @@ OnAppendReply(m) ==
 (* The oldest write completes (lib.rs). A node counts its own vote and its own copy only here. *)
 OnPersisted(n) ==
     /\ node[n].writes # <<>>
-    /\ \E s \in {[node[n] EXCEPT !.disk = Head(node[n].writes), !.writes = Tail(@),
+    /\ \E disk \in {Head(node[n].writes)} :
+       \E s \in {[node[n] EXCEPT !.disk = disk, !.writes = Tail(@),
+                                 !.entered = {e \in @ : e.term > disk.term},
                                  !.held = {[h EXCEPT !.after = h.after - 1] : h \in @}]} :
         Step(n, CASE s.role = "leader" -> AdvanceCommit(n, s)
                   [] s.role = "candidate" /\ HasBallot(s.disk, s) -> CountVote(s, n)
@@ -307,10 +309,14 @@ LeaveJointConfig(n) ==
 -----------------------------------------------------------------------------
 (* Snapshots and restarts (snapshot.rs, recovery.rs, crates/replica/src/snapshots.rs) *)
 
-(* The state machine stores the effects of entries that are committed, and durable in this log. *)
+(* The state machine stores the effects of entries that are committed, and durable in this log. The
+   term in which the node has learned of the commit must be durable too (apply_queue.rs in
+   crates/engine-core). Otherwise the node could restart in an earlier term, and accept a replaced
+   leader that contradicts its tables. *)
 Apply(n, index) ==
     /\ ~node[n].installing /\ Len(node[n].tables) < index
-    /\ index <= Min(node[n].commit, PersistedIndex(node[n]))
+    /\ index <= node[n].commit /\ IsDurable(node[n], index)
+    /\ \A e \in node[n].entered : index <= e.commit
     /\ Step(n, [node[n] EXCEPT !.tables = Prefix(node[n].log, index)], {})
 
 OnTrimmed(n, index) ==
@@ -365,9 +371,9 @@ Recover(n, survivors) ==
             commit == IF conflicts THEN at.index ELSE Max(disk.commit, at.index)
             term == IF at.term > disk.term THEN at.term
                     ELSE IF conflicts THEN disk.term + 1 ELSE disk.term
-        IN Step(n, [NewNode EXCEPT
-                !.term = term, !.vote = IF term = disk.term THEN disk.vote ELSE Nobody,
-                !.log = log, !.commit = commit, !.base = IF s.installing THEN at.index ELSE s.base,
+            restarted == [NewNode EXCEPT !.term = disk.term, !.vote = disk.vote, !.commit = commit]
+        IN Step(n, [AdvanceTerm(restarted, term) EXCEPT
+                !.log = log, !.base = IF s.installing THEN at.index ELSE s.base,
                 !.follower = [NewFollower(commit) EXCEPT !.recoveredThrough = Len(log)],
                 !.disk = [disk EXCEPT !.log = stored], !.tables = s.tables], {})
 -----------------------------------------------------------------------------
@@ -488,9 +494,8 @@ ElectionSafety == \* A term has at most one leader (paper figure 3).
 (* The state machine may lag behind the commit index, so the read index itself must suffice. *)
 ReadIndexSuffices == \A r \in Read : reads[r].index = None \/ reads[r].index >= reads[r].floor
 
-(* No message makes an assertion of follower.rs or log.rs fail. This does NOT hold if a node applies
-   an entry, and crashes before the term in which it has learned of the commit is durable. The node
-   then accepts a replaced leader that contradicts the entry, and stops. Refines still holds. *)
+(* No message makes an assertion of follower.rs or log.rs fail. This depends on the last condition
+   of Apply, which Refines does not need: a failed assertion stops a node, but loses no entry. *)
 NoPanic ==
     \A m \in network :
         CASE m.type = "Append" -> m.term >= node[m.to].term => ~Panics(node[m.to], m)
