@@ -3,7 +3,8 @@
    File names refer to engine-raft/src.
 
    Modelled: elections, replication, crashes that lose unsynced writes, membership changes,
-   flexible write quorums, snapshots, ReadIndex, quorum reads, and entries fetched from any peer.
+   flexible write quorums, snapshots, ReadIndex, lease reads, quorum reads, and entries fetched
+   from any peer.
 
    Covered by allowing more than the engine does:
    - Any node may campaign or step down at any time. This covers timers, pre-vote, check-quorum,
@@ -13,8 +14,8 @@
    - The network loses, delays, reorders and duplicates messages. This covers early appends
      (extensions/early_appends.rs), which a follower only delays, and drops when the term ends.
 
-   Left out: leases, the forwarding of requests, a node that returns with a different disk, damaged
-   disks, engine switches, and progress. *)
+   Left out: the clocks and grants behind a lease (see LeaseHolds), the forwarding of requests, a
+   node that returns with a different disk, damaged disks, engine switches, and progress. *)
 EXTENDS Integers, Sequences, FiniteSets
 
 CONSTANTS
@@ -96,11 +97,14 @@ NewNode ==
 Disks(s) == <<s.disk>> \o s.writes
 HasBallot(disk, s) == disk.term = s.term /\ disk.vote = s.vote
 
+StartWrite(s) ==
+    [s EXCEPT !.writes =
+        Append(@, [term |-> s.term, vote |-> s.vote, log |-> s.log, commit |-> s.commit])]
+
 (* All changes of a step are one atomic write. The commit index alone causes no write. *)
 TakeWrite(s) ==
     LET last == Disks(s)[Len(s.writes) + 1]
-        write == [term |-> s.term, vote |-> s.vote, log |-> s.log, commit |-> s.commit]
-    IN IF HasBallot(last, s) /\ last.log = s.log THEN s ELSE [s EXCEPT !.writes = Append(@, write)]
+    IN IF HasBallot(last, s) /\ last.log = s.log THEN s ELSE StartWrite(s)
 
 (* The number of writes that must complete before the term and the vote are durable. *)
 BallotWrite(s) == Cardinality({i \in 0..Len(s.writes) : ~HasBallot(Disks(s)[i + 1], s)})
@@ -128,6 +132,10 @@ TakeOutput(n, state, messages) ==
         /\ chosen' = IF s.commit > Len(chosen) THEN Committed(s) ELSE chosen
 
 Step(n, state, messages) == TakeOutput(n, state, messages) /\ UNCHANGED <<reads, proposed>>
+
+(* A write stores the commit index of the moment when the driver takes it, which may be some steps
+   after its changes. The write of a lease grant stores the commit index too. *)
+StoreCommit(n) == Step(n, StartWrite(node[n]), {})
 -----------------------------------------------------------------------------
 (* Elections (election.rs) *)
 
@@ -151,13 +159,15 @@ CountVote(s, voter) ==
 
 TermStart(s) == Lowest({i \in 1..Len(s.log) : s.log[i].term = s.term}) \* The leader's no-op.
 
-(* The candidate's own vote counts once it is durable; see OnPersisted. *)
 Campaign(n) ==
     /\ node[n].role # "leader"
     /\ \E s \in {AdvanceTerm(node[n], node[n].term + 1)} :
         Step(n, [s EXCEPT !.role = "candidate", !.vote = n],
              {[type |-> "RequestVote", from |-> n, to |-> p, term |-> s.term, last |-> Last(s.log)]
                  : p \in (UNION Halves(ConfigOf(s.log))) \ {n}})
+
+(* The candidate's own vote counts once it is durable, or later if a lease grant blocks it. *)
+CountOwnVote(n) == HasBallot(node[n].disk, node[n]) /\ Step(n, CountVote(node[n], n), {})
 
 IsUpToDate(last, own) == last.term > own.term \/ (last.term = own.term /\ last.index >= own.index)
 
@@ -214,16 +224,14 @@ OnAppendReply(m) ==
     /\ \E s \in {[node[m.to] EXCEPT !.lead.match[m.from] = Max(@, m.through)]} :
         Step(m.to, AdvanceCommit(m.to, s), {})
 
-(* The oldest write completes (lib.rs). A node counts its own vote and its own copy only here. *)
+(* The oldest write completes (lib.rs). A leader's own copy counts only from now on. *)
 OnPersisted(n) ==
     /\ node[n].writes # <<>>
     /\ \E disk \in {Head(node[n].writes)} :
        \E s \in {[node[n] EXCEPT !.disk = disk, !.writes = Tail(@),
                                  !.entered = {e \in @ : e.term > disk.term},
                                  !.held = {[h EXCEPT !.after = h.after - 1] : h \in @}]} :
-        Step(n, CASE s.role = "leader" -> AdvanceCommit(n, s)
-                  [] s.role = "candidate" /\ HasBallot(s.disk, s) -> CountVote(s, n)
-                  [] OTHER -> s, {})
+        Step(n, IF s.role = "leader" THEN AdvanceCommit(n, s) ELSE s, {})
 -----------------------------------------------------------------------------
 (* The follower (follower.rs, log.rs) *)
 
@@ -306,6 +314,9 @@ AppendMembership(n, voters) ==
 LeaveJointConfig(n) ==
     /\ MayChange(node[n]) /\ ConfigOf(node[n].log).outgoing # {}
     /\ Step(n, AppendEntry(node[n], NoCommand, Config(ConfigOf(node[n].log).voters, {})), {})
+
+(* A leader forgets what a removed peer has acknowledged, in case the peer is added again. *)
+ResetProgress(n, p) == Step(n, [node[n] EXCEPT !.lead.match[p] = 0], {})
 -----------------------------------------------------------------------------
 (* Snapshots and restarts (snapshot.rs, recovery.rs, crates/replica/src/snapshots.rs) *)
 
@@ -401,11 +412,22 @@ OnHeartbeatReply(m) ==
     /\ Step(m.to, [node[m.to] EXCEPT !.lead.confirmed[m.from] = Max(@, m.round)], {})
 
 (* A write quorum is enough, because it intersects every election quorum. *)
-TakeConfirmed(n) ==
-    \E read \in node[n].lead.reads, s \in {node[n]} :
+TakeConfirmed(n, r) ==
+    \E read \in {q \in node[n].lead.reads : q.id = r}, s \in {node[n]} :
         LET Confirmed(p) == IF p = n THEN s.lead.round ELSE s.lead.confirmed[p]
         IN /\ IsWriteQuorum({p \in Node : Confirmed(p) >= read.round}, ConfigOf(s.log))
-           /\ SetReadIndex(read.id, read.index, n, [s EXCEPT !.lead.reads = @ \ {read}])
+           /\ SetReadIndex(r, read.index, n, [s EXCEPT !.lead.reads = @ \ {read}])
+
+(* An assumption: while a leader's lease is valid, no later leader has been elected. lease.rs in
+   crates/engine-core derives that from a bound on the drift of the clocks. *)
+LeaseHolds(n) == \A p \in Node : Last(node[p].log).term <= node[n].term
+
+(* A lease saves the round (thesis 6.4.1), but not the wait for the no-op. *)
+OnLeaseRead(n, r) ==
+    /\ node[n].role = "leader" /\ LeaseHolds(n) /\ node[n].commit >= TermStart(node[n])
+    /\ reads[r].floor = None
+    /\ reads' = [reads EXCEPT ![r].floor = Len(chosen), ![r].index = node[n].commit]
+    /\ UNCHANGED <<node, network, proposed, chosen>>
 
 (* A quorum read asks the voters where their logs end. The read's id stands for boot and round. *)
 SendReadQueries(n, r) ==
@@ -432,12 +454,16 @@ OnReadReport(m) ==
 (* If an election quorum reports at most i, then i + 1 was not committed when the read began. The
    quorum must be of the configuration committed up to i: the logs of removed voters end at their
    removal, however much the new voters have committed since. *)
-TakeReady(n) ==
-    \E read \in node[n].quorumReads, s \in {node[n]} :
-        LET AtMost(i) == {report.from : report \in {q \in read.reports : q.index <= i}}
-            indexes == {i \in 0..s.commit : IsElectionQuorum(AtMost(i), ConfigOf(Committed(s)))}
-        IN /\ read.config = ConfigIndex(Committed(s)) /\ indexes # {}
-           /\ SetReadIndex(read.id, Lowest(indexes), n, [s EXCEPT !.quorumReads = @ \ {read}])
+IsReady(s, read, i) ==
+    /\ i <= s.commit /\ read.config = ConfigIndex(Committed(s))
+    /\ IsElectionQuorum({report.from : report \in {q \in read.reports : q.index <= i}},
+                        ConfigOf(Committed(s)))
+
+(* The index need not be the lowest possible: the engine never goes below its commit index. *)
+TakeReady(n, r, index) ==
+    \E read \in {q \in node[n].quorumReads : q.id = r} :
+        /\ IsReady(node[n], read, index)
+        /\ SetReadIndex(r, index, n, [node[n] EXCEPT !.quorumReads = @ \ {read}])
 
 (* Any node sends committed entries to a reader that lags. The request is not modelled. *)
 OnFetch(n, p, prev, last) ==
@@ -468,14 +494,17 @@ Init ==
 Next ==
     \/ \E n \in Node :
         \/ Campaign(n) \/ StepDown(n) \/ OnPersisted(n) \/ LeaveJointConfig(n)
-        \/ OnSnapshotInstalled(n) \/ StartRound(n) \/ TakeConfirmed(n) \/ TakeReady(n)
+        \/ OnSnapshotInstalled(n) \/ StartRound(n) \/ CountOwnVote(n) \/ StoreCommit(n)
         \/ \E command \in Command : OnPropose(n, command)
         \/ \E peers, notified \in SUBSET Node, ranges \in SUBSET (Nat \X Nat) :
             Replicate(n, peers, ranges, notified)
         \/ \E voters \in SUBSET Node : AppendMembership(n, voters)
         \/ \E i \in Nat : OnNack(n, i) \/ Apply(n, i) \/ OnTrimmed(n, i) \/ Recover(n, i)
-        \/ \E p \in Node : SendSnapshot(n, p) \/ \E prev, last \in Nat : OnFetch(n, p, prev, last)
-        \/ \E r \in Read : OnReadIndex(n, r) \/ SendReadQueries(n, r) \/ ReleaseRead(n, r)
+        \/ \E p \in Node : ResetProgress(n, p) \/ SendSnapshot(n, p)
+        \/ \E p \in Node, prev, last \in Nat : OnFetch(n, p, prev, last)
+        \/ \E r \in Read : \/ OnReadIndex(n, r) \/ TakeConfirmed(n, r) \/ OnLeaseRead(n, r)
+                           \/ SendReadQueries(n, r) \/ ReleaseRead(n, r)
+                           \/ \E i \in Nat : TakeReady(n, r, i)
     \/ \E m \in network :
         \/ OnRequestVote(m) \/ OnVote(m) \/ OnAppend(m) \/ OnAppendReply(m)
         \/ OnHeartbeat(m) \/ OnHeartbeatReply(m) \/ InstallSnapshot(m)

@@ -3,7 +3,8 @@
 
    script      Steps that are taken first, in order, to reach an interesting state.
    events      Steps that may then happen in any order, each at most once. They are the bounds.
-   slow        The nodes whose writes complete at any time. Other writes complete at once.
+   slow        The nodes that complete their writes and count their own votes at any time. The
+               other nodes do so at once.
    links       The pairs of nodes that can communicate after the script. On these links, every
                message, also from the script, may arrive at any time, or never.
    prompt      The exception: the types of the replies that arrive at once.
@@ -48,15 +49,21 @@ IsNamed(m, step) ==
     /\ m.type = "Append" => m.prev + Len(m.entries) = step[4]
     /\ m.type = "Heartbeat" => m.round = node[m.from].lead.round
 
+LacksOwnVote(n) ==
+    node[n].role = "candidate" /\ n \notin node[n].lead.votes /\ HasBallot(node[n].disk, node[n])
+
 (* These steps come before all others, which saves interleavings. The script syncs every write. *)
 Urgent ==
     LET syncing == {n \in Node : node[n].writes # <<>> /\ (n \notin slow \/ script # <<>>)}
+        counting == {n \in Node : LacksOwnVote(n) /\ (n \notin slow \/ script # <<>>)}
         sending == {n \in Node : sent[n] # Progress(node[n])}
     IN IF syncing # {} THEN {<<"OnPersisted", Lowest(syncing)>>}
+       ELSE IF counting # {} THEN {<<"CountOwnVote", Lowest(counting)>>}
        ELSE IF sending # {} THEN {<<"Replicate", Lowest(sending)>>} ELSE {}
 
 Unbounded ==
     {<<"OnPersisted", n>> : n \in {n \in slow : node[n].writes # <<>>}}
+    \cup {<<"CountOwnVote", n>> : n \in {n \in slow : LacksOwnVote(n)}}
     \cup {<<"OnSnapshotInstalled", n>> : n \in {n \in Node : node[n].installing}}
     \cup {<<"TakeConfirmed", n>> : n \in {n \in Node : node[n].lead.reads # {}}}
     \cup {<<"TakeReady", n>> : n \in {n \in Node : node[n].quorumReads # {}}}
@@ -120,6 +127,9 @@ MCNext ==
              [] name = "Replicate" -> Replicate(n, Node \ {n}, Unsent(n), Notified(n))
              [] name = "Resend" -> Replicate(n, {step[3]}, {<<step[4], step[5]>>}, {})
              [] name = "Campaign" -> Campaign(n)
+             [] name = "CountOwnVote" -> CountOwnVote(n)
+             [] name = "StoreCommit" -> StoreCommit(n)
+             [] name = "ResetProgress" -> ResetProgress(n, step[3])
              [] name = "StepDown" -> StepDown(n)
              [] name = "OnNack" -> OnNack(n, step[3])
              [] name = "OnPropose" -> OnPropose(n, step[3])
@@ -132,9 +142,10 @@ MCNext ==
              [] name = "Recover" -> Recover(n, step[3])
              [] name = "OnReadIndex" -> OnReadIndex(n, step[3])
              [] name = "StartRound" -> StartRound(n)
-             [] name = "TakeConfirmed" -> TakeConfirmed(n)
+             [] name = "TakeConfirmed" -> \E r \in Read : TakeConfirmed(n, r)
+             [] name = "OnLeaseRead" -> OnLeaseRead(n, step[3])
              [] name = "SendReadQueries" -> SendReadQueries(n, step[3])
-             [] name = "TakeReady" -> TakeReady(n)
+             [] name = "TakeReady" -> \E r \in Read, i \in 0..node[n].commit : TakeReady(n, r, i)
              [] name = "OnFetch" -> OnFetch(n, step[3], step[4], step[5])
              [] name = "ReleaseRead" -> ReleaseRead(n, step[3])
              [] OTHER -> FALSE \* The script's next step is a delivery.
@@ -188,6 +199,12 @@ Repair == [Default EXCEPT
     !.script = Rivals \o Copy(1, 3, 1) \o Copy(1, 3, 2),
     !.events = {<<"Recover", 2, 0>>, <<"Resend", 1, 2, 0, 2>>},
     !.links = {{1, 2}}, !.heartbeats = TRUE]
+
+(* Node 2 holds the committed entry 1. *)
+StoredCommit == [Default EXCEPT
+    !.script = Elect(1, 2) \o Copy(1, 2, 1),
+    !.events = {<<"StoreCommit", 2>>, <<"Recover", 2, 0>>, <<"ResetProgress", 1, 2>>},
+    !.slow = {2}, !.links = {{1, 2}}, !.heartbeats = TRUE]
 
 Removals == [Default EXCEPT
     !.script = Settled,
@@ -258,6 +275,10 @@ ReadIndex == [Default EXCEPT
     !.events = {<<"OnReadIndex", 1, 1>>, <<"StartRound", 1>>,
                 <<"OnReadIndex", 2, 1>>, <<"StartRound", 2>>},
     !.links = {{1, 3}, {2, 3}}, !.heartbeats = TRUE]
+
+LeaseReads == [Default EXCEPT
+    !.script = Elect(1, 3) \o Copy(1, 2, 1) \o << <<"Campaign", 2>> >>,
+    !.events = {<<"OnLeaseRead", 1, 1>>, <<"OnLeaseRead", 2, 1>>}, !.links = {{2, 3}}]
 
 QuorumReads == [Default EXCEPT
     !.script = Elect(1, 2) \o Copy(1, 2, 1)

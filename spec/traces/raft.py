@@ -1,0 +1,479 @@
+"""Translates the lines of a Raft run into the steps of TraceRaft.tla.
+
+Some choices of the engine show only in its next output, for example whether it has ignored a request for its vote. So
+the translator looks ahead to that output.
+"""
+
+from dataclasses import dataclass, field, replace
+from itertools import count
+
+from translator import NoAction, Translator, snake_case, variant
+
+NO_OUTPUT = {"messages": [], "reads": []}
+
+
+@dataclass(frozen=True)
+class State:
+    """The state of an engine after a line."""
+
+    term: int = 0
+    vote: int = 0
+    # A suspended leader leads too. A candidate may be one that only asks for pre-votes.
+    leads: bool = False
+    is_candidate: bool = False
+    commit: int = 0
+    base: int = 0
+    last: int = 0
+    voters: frozenset = frozenset()
+    # What each peer has acknowledged, or None while the leader is suspended.
+    match: dict | None = None
+
+    @staticmethod
+    def of(state):
+        term, vote = ballot(state["ballot"])
+        match = None if state["suspended"] else {int(peer): index for peer, index in state["progress"].items()}
+        roles = state["role"] == "Leader" or state["suspended"], state["role"] == "Candidate"
+        return State(term, vote, *roles, state["commit"], state["base"], state["last"], frozenset(state["voters"]), match)
+
+
+@dataclass(frozen=True)
+class Disk:
+    """The result of an engine's writes."""
+
+    term: int = 0
+    vote: int = 0
+    commit: int = 0
+    entries: dict = field(default_factory=dict)
+
+    def terms_above(self, base):
+        return {(index, entry["term"]) for index, entry in self.entries.items() if index > base}
+
+
+@dataclass
+class Process:
+    """What the translator remembers of a node until its next restart."""
+
+    state: State = State()
+    # The disk after each write that is in flight, and after the last durable write, by the id of the write.
+    disks: dict = field(default_factory=lambda: {0: Disk()})
+    # The length of the specification's `tables`.
+    applied: int = 0
+    # The next output, and those of its Append and Fetched messages for which no action was taken yet.
+    output: dict | None = None
+    unsent: list = field(default_factory=list)
+    # At a candidate, the votes that it has received. Otherwise None.
+    votes: list | None = None
+    # At a leader, the peers that have acknowledged an entry, and the latest heartbeat round.
+    acknowledged: set = field(default_factory=set)
+    round: int = 0
+    # At a follower, the last Append if later inputs may have changed its reply, and the highest `prev` that it keeps.
+    last_append: dict | None = None
+    is_reply_outdated: bool = False
+    early_prev: int | None = None
+    # By context: the id and the preceding round of each ReadIndex, and the rounds that began after each quorum read.
+    index_reads: dict = field(default_factory=dict)
+    quorum_reads: dict = field(default_factory=dict)
+    # The id of the latest round of queries.
+    query: int = 0
+
+
+def ballot(value):
+    return (value["round"], value["node"]) if value else (0, 0)
+
+
+def log_id(value):
+    return {"index": value["index"], "term": value["ballot"]["round"]}
+
+
+def kind_of(message):
+    """Returns the kind of a message and its fields. Replies that grant or acknowledge nothing are kinds of their own."""
+    kind, body = variant(message)
+    if kind == "AppendReply" and "Matched" not in body["outcome"]:
+        return variant(body["outcome"])[0], body
+    if kind == "Vote" and not body["granted"]:
+        return "DeniedVote", body
+    if kind == "Fetched" and body["entries"] == [0]:
+        return "EmptyFetched", body
+    return kind, body
+
+
+class RaftTranslator(Translator):
+    MODULE = "TraceRaft"
+    # Any of these lines may still lead to a campaign, a victory or a resignation; see `follow_role`.
+    SKIPPED = {
+        "Tick": "the specification has no clock",
+        "Campaign": "only a request; a campaign shows in the ballot",
+        "StepDown": "only a request; a resignation shows in the role",
+        "ResumeLeadership": "a suspended leader is a leader that sends nothing",
+        "EntriesRead": "the specification's log is in memory; the entries are compared when they are sent",
+        "rejected proposal": "the engine has appended nothing",
+        "rejected read": "the node does not lead, and ignores the read",
+        "ignored message": "the engine may ignore any message, as if the network had lost it",
+        "PreVote": "it changes nothing, and any node may campaign at any time",
+        "PreVoteReply": "it promises nothing; a higher term in it leads to OnNack",
+        "TimeoutNow": "any node may campaign at any time; a higher term in it leads to OnNack",
+        "Nack": "any node may enter any term; a higher term in it leads to OnNack",
+        "DeniedVote": "a candidate may give up at any time",
+        "Conflict": "it only tells the leader what to send, and a leader may send any part of its log",
+        "Early": "like Conflict",
+        "Missing": "like Conflict",
+        "Fetch": "any node may send committed entries without a request",
+        "EmptyFetched": "it has no entries; a higher term in it leads to OnNack",
+    }
+
+    def __init__(self, start):
+        super().__init__(start)
+        self.processes = {node: Process() for node in range(1, start["nodes"] + 1)}
+        self.commands, self.queries, self.read_ids = {}, {}, count(1)
+        # The current line's process, and its state before and after the line.
+        self.process = self.before = self.after = None
+
+    def constants(self):
+        return {
+            "Node": set(self.processes),
+            "Founders": set(range(1, self.start["founders"] + 1)),
+            "WriteQuorum": self.start["write_quorum"] or 0,
+            "Command": set(self.commands.values()),
+            "Read": set(range(1, next(self.read_ids))),
+        }
+
+    def translate(self, lines):
+        outputs, following = {}, {}
+        for line in reversed(lines):
+            if line["kind"] in ("Output", "Recover"):
+                following[line["node"]] = line if line["kind"] == "Output" else NO_OUTPUT
+            outputs[line["line"]] = following.get(line["node"], NO_OUTPUT)
+        for self.line in lines:
+            self.process = self.processes[self.line["node"]]
+            if self.line["kind"] == "Recover":
+                self.on_recover(self.line)
+            else:
+                self.translate_call(self.line, outputs[self.line["line"]])
+
+    def translate_call(self, line, output):
+        process = self.process
+        self.before, self.after = process.state, State.of(line["state"])
+        if process.output is not output:
+            sent = (self.message(line["node"], it["to"], it["message"]) for it in output["messages"])
+            process.output, process.unsent = output, [m for m in sent if m and m["type"] in ("Append", "Fetched")]
+        # A message that fits the state only before this line was created in an earlier step.
+        self.send([m for m in process.unsent if fits(m, self.before) and not fits(m, self.after)])
+        # A leader checks its quorum before it handles an input.
+        if self.before.leads and not self.after.leads and line["kind"] != "SnapshotInstalled":
+            self.step("StepDown")
+        if line["kind"] in self.SKIPPED:
+            self.skip(line["kind"])
+        else:
+            getattr(self, f"on_{snake_case(line['kind'])}")(line)
+        self.follow_role(line)
+        process.state = self.after
+
+    def has_campaigned(self):
+        return self.after.vote == self.line["node"] and self.after.term > self.before.term
+
+    def follow_role(self, line):
+        """Takes the actions that the engine may take at the end of any step."""
+        process, before, after = self.process, self.before, self.after
+        if self.has_campaigned():
+            self.step("Campaign")
+            process.votes = []
+        elif after.leads and not before.leads:
+            # Votes are delivered only now, because the state does not show whether a candidate has counted them.
+            for vote in process.votes or []:
+                self.step("OnVote", message=vote)
+            self.step("CountOwnVote")
+            process.votes, process.acknowledged, process.round = None, set(), 0
+        elif after.leads and after.last > before.last and line["kind"] != "Append":
+            self.step("LeaveJointConfig")
+        elif before.leads and not after.leads and line["kind"] == "SnapshotInstalled":
+            self.step("StepDown")
+        elif process.votes is not None and not (after.is_candidate and after.vote == line["node"]):
+            self.end_campaign()
+        for peer in sorted(process.acknowledged):
+            if (after.match or {}).get(peer) == 0:
+                self.step("ResetProgress", peer=peer)
+                process.acknowledged.remove(peer)
+
+    def end_campaign(self):
+        self.step("StepDown")
+        self.process.votes = None
+
+    # Entries and messages, as the specification writes them
+
+    def command(self, payload):
+        return self.commands.setdefault(repr(payload), len(self.commands) + 1)
+
+    def entry(self, entry):
+        kind, body = variant(entry["payload"])
+        members = body["membership"] if kind == "Membership" else {"voters": [], "outgoing": []}
+        command = 0 if kind in ("Noop", "Membership") else self.command(entry["payload"])
+        config = {half: set(members[half]) for half in ("voters", "outgoing")}
+        return {"term": entry["ballot"]["round"], "command": command, "config": config}
+
+    def entries(self, records):
+        """The first element is the number of entries. A record is an entry, and the length of a run of no-ops after it."""
+        return [self.entry(first) for first, *run in records[1:] for _ in range(1 + sum(run))]
+
+    def query(self, reader, body):
+        key = reader, body["boot"], body["round"]
+        return self.queries.get(key) or self.queries.setdefault(key, next(self.read_ids))
+
+    def message(self, sender, receiver, message):
+        """Returns None for a kind of message that the specification does not have."""
+        kind, body = kind_of(message)
+        if kind in self.SKIPPED:
+            return None
+        fields = {"term": body["ballot"]["round"]} if "ballot" in body else {}
+        match kind:
+            case "Vote":
+                pass
+            case "RequestVote":
+                fields.update(last=log_id(body["last"]))
+            case "Append":
+                fields.update(prev=body["prev"]["index"], prevTerm=body["prev"]["ballot"]["round"])
+                fields.update(entries=self.entries(body["entries"]), commit=body["commit"])
+            case "AppendReply":
+                fields.update(through=body["outcome"]["Matched"]["through"])
+            case "Heartbeat":
+                fields.update(commit=body["commit"], match=body["match_index"], round=body["round"])
+            case "HeartbeatReply":
+                fields.update(round=body["round"])
+            case "ReadQuery":
+                fields.update(id=self.query(sender, body))
+            case "ReadReport":
+                fields.update(id=self.query(receiver, body), last=log_id(body["last"]))
+            case "Fetched":
+                prev = body["entries"][1][0]["index"] - 1
+                fields.update(term=body["term"], prev=prev, entries=self.entries(body["entries"]))
+            case _:
+                raise NoAction(f"a message of the kind {kind}")
+        return {"type": kind, "from": sender, "to": receiver, **fields}
+
+    # Inputs
+
+    def on_message(self, line):
+        process, (kind, body) = self.process, kind_of(line["message"])
+        m = self.message(line["from"], line["node"], line["message"])
+        # The term after the message, and before a campaign in the same step.
+        term = self.after.term - self.has_campaigned()
+        if not m:
+            self.skip(kind)
+            revealed = body.get("term") or ballot(body.get("promised") or body.get("ballot"))[0]
+            if kind in ("Nack", "PreVoteReply", "TimeoutNow", "EmptyFetched") and revealed == term > self.before.term:
+                self.step("OnNack", term=term)
+        elif self.is_ignored(m, term):
+            self.skip("ignored message")
+        elif kind == "Vote":
+            process.votes.append(m)
+        elif kind == "Append":
+            self.deliver_append(m)
+        else:
+            self.step(f"On{kind}", message=m)
+            process.is_reply_outdated |= kind in ("Heartbeat", "Fetched")
+            if kind == "AppendReply" and m["through"]:
+                process.acknowledged.add(m["from"])
+        if process.early_prev is not None:
+            self.step("AcceptEarly")
+            if self.after.commit >= process.early_prev:
+                process.early_prev = None
+
+    def is_ignored(self, m, term):
+        after = self.after
+        match m["type"]:
+            case "Append" | "Heartbeat":
+                return m["term"] != term
+            case "RequestVote":
+                replies = self.replies_to(m)
+                return m["term"] != term or not any(kind in ("Vote", "DeniedVote") for kind, _ in replies)
+            case "Vote":
+                return m["term"] != term or self.process.votes is None
+            case "AppendReply":
+                is_counted = after.match is None or after.match.get(m["from"], -1) >= m["through"]
+                return m["term"] != term or not after.leads or not is_counted
+            case "HeartbeatReply":
+                return m["term"] != term or not after.leads
+            case "ReadReport":
+                return m["id"] != self.process.query
+        return False
+
+    def replies_to(self, m):
+        """Returns the messages of the next output for the sender and the term of `m`."""
+        sent = (kind_of(it["message"]) for it in self.process.output["messages"] if it["to"] == m["from"])
+        return [(kind, body) for kind, body in sent if ballot(body.get("ballot"))[0] == m["term"]]
+
+    def deliver_append(self, m):
+        process = self.process
+        kept = [body["outcome"]["Early"]["prev"] for kind, body in self.replies_to(m) if kind == "Early"]
+        if m["entries"] and m["prev"] in kept:
+            self.step("KeepEarly", message=m)
+            process.early_prev = max(process.early_prev or 0, m["prev"])
+        else:
+            self.step("OnAppend", message=m)
+        process.last_append = m
+
+    def on_append(self, line):
+        kind, body = variant(line["payload"])
+        if not line["accepted"]:
+            self.skip("rejected proposal")
+        elif kind == "Membership":
+            self.step("AppendMembership", voters=set(body["membership"]["voters"]))
+        else:
+            self.step("OnPropose", command=self.command(line["payload"]))
+
+    def on_persisted(self, line):
+        self.step("OnPersisted", write=line["write"])
+        self.process.disks = {id: disk for id, disk in self.process.disks.items() if id >= line["write"]}
+
+    def on_read_index(self, line):
+        process, context = self.process, line["context"]
+        if line["mode"] == "Quorum":
+            process.quorum_reads[context] = set()
+            self.begin_silent_round()
+        elif not self.after.leads:
+            self.skip("rejected read")
+        elif line["mode"] == "Lease" and {"context": context, "index": self.after.commit} in process.output["reads"]:
+            self.step("OnLeaseRead", read=next(self.read_ids), index=self.after.commit)
+            process.index_reads[context] = None
+        else:
+            process.index_reads[context] = next(self.read_ids), process.round
+            self.step("OnReadIndex", read=process.index_reads[context][0])
+
+    def begin_round(self, read):
+        self.step("SendReadQueries", read=read)
+        for rounds in self.process.quorum_reads.values():
+            rounds.add(read)
+
+    def begin_silent_round(self):
+        """No message shows when a single voter begins a round of queries."""
+        if self.process.quorum_reads and self.after.voters == {self.line["node"]}:
+            self.begin_round(next(self.read_ids))
+
+    # Snapshots and restarts. The engine does not see the state machine, so Apply is taken only when it is needed.
+
+    def apply(self, index):
+        if index > self.process.applied:
+            self.step("Apply", index=index)
+            self.process.applied = index
+
+    def on_trimmed(self, line):
+        self.apply(line["base"]["index"])
+        if line["base"]["index"] > self.before.base:
+            self.step("OnTrimmed", index=line["base"]["index"])
+
+    def on_snapshot_installed(self, line):
+        self.step("InstallSnapshot", last=log_id(line["base"]))
+        self.step("OnSnapshotInstalled")
+        self.process.applied, self.process.is_reply_outdated = line["base"]["index"], True
+
+    def on_recover(self, line):
+        old, base, applied = self.process, line["base"]["index"], line["applied"]["index"]
+        terms = {(i, run["ballot"]["round"]) for run in line["ballots"] for i in range(run["first"], run["last"] + 1)}
+        if base == applied > old.applied:
+            # The tables may be a snapshot. If the log was trimmed before the crash, it has no entry at that index.
+            self.step("InstallSnapshot", last=log_id(line["applied"]))
+            if applied not in dict(terms):
+                self.step("OnSnapshotInstalled")
+        else:
+            self.apply(applied)
+            if base > old.state.base:
+                self.step("OnTrimmed", index=base)
+        (term, vote), commit = ballot(line["ballot"]), line["commit"]
+        terms = {it for it in terms if it[0] > applied}
+        is_found = lambda disk: (disk.term, disk.vote, disk.commit, disk.terms_above(applied)) == (term, vote, commit, terms)
+        survivor = max((id for id, disk in old.disks.items() if is_found(disk)), default=min(old.disks))
+        self.step("Recover", survivor=survivor, term=term, vote=vote, commit=commit, applied=log_id(line["applied"]), terms=terms)
+        state = State(term=term, vote=vote, base=base)
+        self.processes[line["node"]] = Process(state, {0: old.disks[survivor]}, applied)
+
+    # Outputs
+
+    def on_output(self, line):
+        process, state = self.process, self.after
+        sent = []
+        for it in line["messages"]:
+            kind, body = kind_of(it["message"])
+            if m := self.message(line["node"], it["to"], it["message"]):
+                sent.append((m, it["after"]))
+            else:
+                self.skip(kind)
+            if kind == "PreVote" and body["ballot"]["round"] > state.term and process.votes is not None:
+                self.end_campaign()
+        for m, _ in sent:
+            self.prepare(m)
+        self.send(process.unsent, {m["to"] for m, _ in sent if m["type"] == "Heartbeat"})
+        self.begin_silent_round()
+        for read in line["reads"]:
+            self.take_read(read["context"], read["index"])
+        if line["write"]:
+            self.take_write(line["write"])
+        role = "leader" if state.leads else "follower" if process.votes is None else "candidate"
+        fields = {name: getattr(state, name) for name in ("term", "vote", "base", "last")}
+        match = set((state.match or {}).items())
+        self.step("Output", **fields, role=role, commit=line["commit"], match=match, query=process.query, messages=sent)
+        process.last_append, process.is_reply_outdated = None, False
+
+    def prepare(self, m):
+        """Takes the actions that only a message of the output reveals."""
+        process = self.process
+        if m["type"] == "Heartbeat":
+            self.start_rounds(m["round"])
+        elif m["type"] == "ReadQuery" and m["id"] != process.query:
+            process.query = m["id"]
+            self.begin_round(m["id"])
+        elif m["type"] == "AppendReply" and process.is_reply_outdated and process.last_append:
+            # The engine computes one reply at the end of a batch. It equals the reply to a duplicate of an Append.
+            self.step("OnAppend", message=process.last_append)
+
+    def start_rounds(self, through):
+        while self.process.round < through:
+            self.step("StartRound")
+            self.process.round += 1
+
+    def send(self, messages, notified=frozenset()):
+        """Takes the actions that send these Append and Fetched messages, and heartbeats to the `notified` peers."""
+        appends = [m for m in messages if m["type"] == "Append"]
+        if appends or notified:
+            self.step("Replicate", peers={m["to"] for m in appends}, ranges=set(map(range_of, appends)), notified=notified)
+        for m in messages:
+            if m["type"] == "Fetched":
+                self.step("OnFetch", peer=m["to"], prev=m["prev"], last=range_of(m)[1])
+        self.process.unsent = [m for m in self.process.unsent if m not in messages]
+
+    def take_read(self, context, index):
+        process = self.process
+        if context in process.quorum_reads:
+            self.step("TakeReady", rounds=process.quorum_reads.pop(context), index=index)
+        elif context not in process.index_reads:
+            raise NoAction(f"a read index for the unknown context {context}")
+        elif waiting := process.index_reads.pop(context):
+            # A leader that is a write quorum by itself may confirm a round without any heartbeat.
+            self.start_rounds(waiting[1] + 1)
+            self.step("TakeConfirmed", read=waiting[0], index=index)
+
+    def take_write(self, write):
+        disks, base = self.process.disks, self.after.base
+        disk, written = disks[max(disks)], {entry["index"]: self.entry(entry) for entry in write["entries"]}
+        kept = {index: entry for index, entry in disk.entries.items() if index < (write["remove_from"] or index + 1)}
+        term, vote = ballot(write["ballot"]) if write["ballot"] else (disk.term, disk.vote)
+        disk = disks[write["id"]] = Disk(term, vote, write["commit"], kept | written)
+        last = max([base, *disk.entries])
+        # The comparison includes the last entry that the write leaves unchanged.
+        prev = max(base, min(written, default=last + 1) - 2)
+        entries = [entry for index, entry in sorted(disk.entries.items()) if index > prev]
+        fields = {"term": term, "vote": vote, "commit": disk.commit, "voters": self.after.voters}
+        self.step("Write", id=write["id"], **fields, last=last, prev=prev, entries=entries)
+
+
+def range_of(m):
+    return m["prev"], m["prev"] + len(m["entries"])
+
+
+def fits(m, state):
+    """Returns whether a node in this state can have created the Append or Fetched message."""
+    prev, last = range_of(m)
+    if m["type"] == "Append":
+        return state.leads and (state.term, state.commit) == (m["term"], m["commit"]) and state.base <= prev <= last <= state.last
+    return state.term == m["term"] and state.base <= prev and last <= state.commit
+
+
+TRANSLATOR = RaftTranslator
