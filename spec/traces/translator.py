@@ -15,9 +15,27 @@ class Function(dict):
     """A TLA+ function, with keys of any kind. A plain dict is a record."""
 
 
-def tla(value):
-    """Writes a value in TLA+. A list or a tuple is a sequence."""
+class Record(dict):
+    """A record that never changes, and can be in a set. The module Steps defines it only once, which saves parsing."""
+
+    def __getattr__(self, field):
+        return self[field]
+
+    def __hash__(self):
+        if "hash" not in self.__dict__:
+            self.hash = hash(frozenset(self.items()))
+        return self.hash
+
+
+def tla(value, names=None):
+    """Writes a value in TLA+. A list or a tuple is a sequence. Each `Record` gets a name, if there is a dict for them."""
+    write = lambda item: tla(item, names)
     match value:
+        case Record() if names is not None:
+            if value not in names:
+                definition = write(dict(value))
+                names[value] = f"R{len(names)}", definition
+            return names[value][0]
         case bool():
             return "TRUE" if value else "FALSE"
         case int():
@@ -26,13 +44,13 @@ def tla(value):
         case str():
             return f'"{value}"'
         case Function() if value:
-            return "(" + " @@ ".join(f"{tla(key)} :> {tla(item)}" for key, item in value.items()) + ")"
+            return "(" + " @@ ".join(f"{write(key)} :> {write(item)}" for key, item in value.items()) + ")"
         case dict() if value:
-            return "[" + ",".join(f"{key}|->{tla(item)}" for key, item in value.items()) + "]"
+            return "[" + ",".join(f"{key}|->{write(item)}" for key, item in value.items()) + "]"
         case set() | frozenset():
-            return "{" + ",".join(sorted(map(tla, value))) + "}"
+            return "{" + ",".join(sorted(map(write, value))) + "}"
         case list() | tuple() | dict():
-            return "<<" + ",".join(map(tla, value)) + ">>"
+            return "<<" + ",".join(map(write, value)) + ">>"
     raise TypeError(f"TLA+ has no value like {value!r}")
 
 

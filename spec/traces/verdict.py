@@ -92,8 +92,10 @@ def check(translator, directory):
     """Returns the checker's output."""
     for file in *HERE.glob("*.tla"), *HERE.parent.glob("*.tla"):
         shutil.copy(file, directory)
-    steps = ",\n".join(tla(step) for _, step in translator.steps)
-    (directory / "Steps.tla").write_text(f"---- MODULE Steps ----\nEXTENDS Integers, TLC\nSteps == <<\n{steps}>>\n====\n")
+    names = {}
+    steps = ",\n".join(tla(step, names) for _, step in translator.steps)
+    records = "".join(f"{name} == {definition}\n" for name, definition in names.values())
+    (directory / "Steps.tla").write_text(f"---- MODULE Steps ----\nEXTENDS Integers, TLC\n{records}Steps == <<\n{steps}>>\n====\n")
     constants = "".join(f"    {name} = {tla(value)}\n" for name, value in translator.constants().items())
     (directory / "Trace.cfg").write_text(f"INIT TraceInit\nNEXT TraceNext\nCONSTANTS\n{constants}")
     command = [*CHECKER.command, *FLAGS, CHECKER.config, "Trace.cfg", f"{translator.MODULE}.tla"]
@@ -106,7 +108,7 @@ def check(translator, directory):
 def find_rejection(output, steps):
     """Returns the line of the first step that has not passed and the reasons, or None if all steps have passed."""
     passed = max(map(int, re.findall(r'<< ?"passed", (\d+) ?>>', output)), default=0)
-    if not re.search(CHECKER.complete, output, re.M) or re.search(r"^ *warning\b", output, re.M | re.I):
+    if not re.search(CHECKER.complete, output, re.M) or re.search(r"^ *warning\b(?!: Please run the Java VM)", output, re.M | re.I):
         error = re.sub(r'.*"passed", \d+.*\n', "", output[max(output.lower().find("error"), 0) :])
         place = f" at line {steps[passed][0]['line']}, {tla(steps[passed][1])[:500]}" if passed < len(steps) else ""
         raise CheckerError(f"the checker has stopped{place}:\n{error[:2000]}")
