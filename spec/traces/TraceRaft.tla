@@ -107,11 +107,11 @@ Restart(n, e) ==
     /\ lastWrite' = [lastWrite EXCEPT ![n] = 0] /\ early' = [early EXCEPT ![n] = {}]
     /\ Advance
 
-(* `e` describes the engine's disk after the write, and its log above the index `e.prev`. *)
+(* `e.stored` describes the engine's disk after the write, with the entries above `e.prev`. *)
 Write(n, e) ==
     \E s \in {node[n]}, count \in {Len(writeIds[n])} :
         /\ Agree([term |-> s.term, vote |-> s.vote, commit |-> s.commit, last |-> Len(s.log),
-                  entries |-> After(s.log, e.prev), voters |-> ConfigOf(s.log).voters], e)
+                  entries |-> After(s.log, e.prev), voters |-> ConfigOf(s.log).voters], e.stored)
         /\ IF count > 0 /\ writeIds[n][count] = e.id /\ s.writes[count].commit = s.commit
            THEN Stutter ELSE StoreCommit(n)
         /\ Track(n, writeIds[n], e.id) /\ lastWrite' = [lastWrite EXCEPT ![n] = e.id]
@@ -127,7 +127,7 @@ IsAllowed(n, m, after) ==
 
 (* The engine repeats these requests, which is the same as a duplicate in the network. *)
 IsRepeatable(m, e) ==
-    (m.type = "RequestVote" /\ m.term = e.term) \/ (m.type = "ReadQuery" /\ m.id = e.query)
+    (m.type = "RequestVote" /\ m.term = e.state.term) \/ (m.type = "ReadQuery" /\ m.id = e.query)
 
 (* The network then loses the node's messages, which keeps the state small. A later step delivers
    only what the simulator has delivered, and so only what an Output step has allowed. *)
@@ -135,7 +135,7 @@ Output(n, e) ==
     \E s \in {node[n]} :
         /\ Agree([term |-> s.term, vote |-> s.vote, role |-> s.role, commit |-> s.commit,
                   base |-> s.base, last |-> Len(s.log),
-                  match |-> {<<peer[1], s.lead.match[peer[1]]>> : peer \in e.match}], e)
+                  match |-> {<<peer[1], s.lead.match[peer[1]]>> : peer \in e.state.match}], e.state)
         /\ Require(\A i \in 1..Len(s.writes) : writeIds[n][i] <= lastWrite[n],
                    "the engine does not write its changes after this write", lastWrite[n])
         /\ {i \in 1..Len(e.messages) : ~IsAllowed(n, e.messages[i][1], e.messages[i][2])} = {}

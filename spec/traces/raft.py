@@ -4,49 +4,12 @@ Some choices of the engine show only in its next output, for example whether it 
 the translator looks ahead to that output.
 """
 
-from dataclasses import dataclass, field, replace
-from itertools import count
+from dataclasses import dataclass, field
 
-from translator import NoAction, Translator, snake_case, variant
+from raft_values import Disk, State, Values, ballot, fits, kind_of, log_id, range_of
+from translator import NoAction, Record, Translator, snake_case, variant
 
 NO_OUTPUT = {"messages": [], "reads": []}
-
-
-@dataclass(frozen=True)
-class State:
-    """The state of an engine after a line."""
-
-    term: int = 0
-    vote: int = 0
-    # A suspended leader leads too. A candidate may be one that only asks for pre-votes.
-    leads: bool = False
-    is_candidate: bool = False
-    commit: int = 0
-    base: int = 0
-    last: int = 0
-    voters: frozenset = frozenset()
-    # What each peer has acknowledged, or None while the leader is suspended.
-    match: dict | None = None
-
-    @staticmethod
-    def of(state):
-        term, vote = ballot(state["ballot"])
-        match = None if state["suspended"] else {int(peer): index for peer, index in state["progress"].items()}
-        roles = state["role"] == "Leader" or state["suspended"], state["role"] == "Candidate"
-        return State(term, vote, *roles, state["commit"], state["base"], state["last"], frozenset(state["voters"]), match)
-
-
-@dataclass(frozen=True)
-class Disk:
-    """The result of an engine's writes."""
-
-    term: int = 0
-    vote: int = 0
-    commit: int = 0
-    entries: dict = field(default_factory=dict)
-
-    def terms_above(self, base):
-        return {(index, entry["term"]) for index, entry in self.entries.items() if index > base}
 
 
 @dataclass
@@ -66,35 +29,16 @@ class Process:
     # At a leader, the peers that have acknowledged an entry, and the latest heartbeat round.
     acknowledged: set = field(default_factory=set)
     round: int = 0
-    # At a follower, the last Append if later inputs may have changed its reply, and the highest `prev` that it keeps.
+    # At a follower, the last Append since the last output, and whether another input may have changed the reply.
     last_append: dict | None = None
     is_reply_outdated: bool = False
+    # The highest `prev` of the Appends that the follower may still keep.
     early_prev: int | None = None
     # By context: the id and the preceding round of each ReadIndex, and the rounds that began after each quorum read.
     index_reads: dict = field(default_factory=dict)
     quorum_reads: dict = field(default_factory=dict)
     # The id of the latest round of queries.
     query: int = 0
-
-
-def ballot(value):
-    return (value["round"], value["node"]) if value else (0, 0)
-
-
-def log_id(value):
-    return {"index": value["index"], "term": value["ballot"]["round"]}
-
-
-def kind_of(message):
-    """Returns the kind of a message and its fields. Replies that grant or acknowledge nothing are kinds of their own."""
-    kind, body = variant(message)
-    if kind == "AppendReply" and "Matched" not in body["outcome"]:
-        return variant(body["outcome"])[0], body
-    if kind == "Vote" and not body["granted"]:
-        return "DeniedVote", body
-    if kind == "Fetched" and body["entries"] == [0]:
-        return "EmptyFetched", body
-    return kind, body
 
 
 class RaftTranslator(Translator):
@@ -124,7 +68,7 @@ class RaftTranslator(Translator):
     def __init__(self, start):
         super().__init__(start)
         self.processes = {node: Process() for node in range(1, start["nodes"] + 1)}
-        self.commands, self.queries, self.read_ids = {}, {}, count(1)
+        self.values = Values()
         # The current line's process, and its state before and after the line.
         self.process = self.before = self.after = None
 
@@ -133,8 +77,8 @@ class RaftTranslator(Translator):
             "Node": set(self.processes),
             "Founders": set(range(1, self.start["founders"] + 1)),
             "WriteQuorum": self.start["write_quorum"] or 0,
-            "Command": set(self.commands.values()),
-            "Read": set(range(1, next(self.read_ids))),
+            "Command": set(self.values.commands.values()),
+            "Read": set(range(1, self.values.reads + 1)),
         }
 
     def translate(self, lines):
@@ -198,56 +142,9 @@ class RaftTranslator(Translator):
         self.step("StepDown")
         self.process.votes = None
 
-    # Entries and messages, as the specification writes them
-
-    def command(self, payload):
-        return self.commands.setdefault(repr(payload), len(self.commands) + 1)
-
-    def entry(self, entry):
-        kind, body = variant(entry["payload"])
-        members = body["membership"] if kind == "Membership" else {"voters": [], "outgoing": []}
-        command = 0 if kind in ("Noop", "Membership") else self.command(entry["payload"])
-        config = {half: set(members[half]) for half in ("voters", "outgoing")}
-        return {"term": entry["ballot"]["round"], "command": command, "config": config}
-
-    def entries(self, records):
-        """The first element is the number of entries. A record is an entry, and the length of a run of no-ops after it."""
-        return [self.entry(first) for first, *run in records[1:] for _ in range(1 + sum(run))]
-
-    def query(self, reader, body):
-        key = reader, body["boot"], body["round"]
-        return self.queries.get(key) or self.queries.setdefault(key, next(self.read_ids))
-
     def message(self, sender, receiver, message):
         """Returns None for a kind of message that the specification does not have."""
-        kind, body = kind_of(message)
-        if kind in self.SKIPPED:
-            return None
-        fields = {"term": body["ballot"]["round"]} if "ballot" in body else {}
-        match kind:
-            case "Vote":
-                pass
-            case "RequestVote":
-                fields.update(last=log_id(body["last"]))
-            case "Append":
-                fields.update(prev=body["prev"]["index"], prevTerm=body["prev"]["ballot"]["round"])
-                fields.update(entries=self.entries(body["entries"]), commit=body["commit"])
-            case "AppendReply":
-                fields.update(through=body["outcome"]["Matched"]["through"])
-            case "Heartbeat":
-                fields.update(commit=body["commit"], match=body["match_index"], round=body["round"])
-            case "HeartbeatReply":
-                fields.update(round=body["round"])
-            case "ReadQuery":
-                fields.update(id=self.query(sender, body))
-            case "ReadReport":
-                fields.update(id=self.query(receiver, body), last=log_id(body["last"]))
-            case "Fetched":
-                prev = body["entries"][1][0]["index"] - 1
-                fields.update(term=body["term"], prev=prev, entries=self.entries(body["entries"]))
-            case _:
-                raise NoAction(f"a message of the kind {kind}")
-        return {"type": kind, "from": sender, "to": receiver, **fields}
+        return None if kind_of(message)[0] in self.SKIPPED else self.values.message(sender, receiver, message)
 
     # Inputs
 
@@ -318,7 +215,7 @@ class RaftTranslator(Translator):
         elif kind == "Membership":
             self.step("AppendMembership", voters=set(body["membership"]["voters"]))
         else:
-            self.step("OnPropose", command=self.command(line["payload"]))
+            self.step("OnPropose", command=self.values.command(line["payload"]))
 
     def on_persisted(self, line):
         self.step("OnPersisted", write=line["write"])
@@ -332,10 +229,10 @@ class RaftTranslator(Translator):
         elif not self.after.leads:
             self.skip("rejected read")
         elif line["mode"] == "Lease" and {"context": context, "index": self.after.commit} in process.output["reads"]:
-            self.step("OnLeaseRead", read=next(self.read_ids), index=self.after.commit)
+            self.step("OnLeaseRead", read=self.values.new_read(), index=self.after.commit)
             process.index_reads[context] = None
         else:
-            process.index_reads[context] = next(self.read_ids), process.round
+            process.index_reads[context] = self.values.new_read(), process.round
             self.step("OnReadIndex", read=process.index_reads[context][0])
 
     def begin_round(self, read):
@@ -346,7 +243,7 @@ class RaftTranslator(Translator):
     def begin_silent_round(self):
         """No message shows when a single voter begins a round of queries."""
         if self.process.quorum_reads and self.after.voters == {self.line["node"]}:
-            self.begin_round(next(self.read_ids))
+            self.begin_round(self.values.new_read())
 
     # Snapshots and restarts. The engine does not see the state machine, so Apply is taken only when it is needed.
 
@@ -408,8 +305,8 @@ class RaftTranslator(Translator):
             self.take_write(line["write"])
         role = "leader" if state.leads else "follower" if process.votes is None else "candidate"
         fields = {name: getattr(state, name) for name in ("term", "vote", "base", "last")}
-        match = set((state.match or {}).items())
-        self.step("Output", **fields, role=role, commit=line["commit"], match=match, query=process.query, messages=sent)
+        expected = Record(fields, role=role, commit=line["commit"], match=frozenset((state.match or {}).items()))
+        self.step("Output", state=expected, query=process.query, messages=sent)
         process.last_append, process.is_reply_outdated = None, False
 
     def prepare(self, m):
@@ -452,28 +349,14 @@ class RaftTranslator(Translator):
 
     def take_write(self, write):
         disks, base = self.process.disks, self.after.base
-        disk, written = disks[max(disks)], {entry["index"]: self.entry(entry) for entry in write["entries"]}
-        kept = {index: entry for index, entry in disk.entries.items() if index < (write["remove_from"] or index + 1)}
-        term, vote = ballot(write["ballot"]) if write["ballot"] else (disk.term, disk.vote)
-        disk = disks[write["id"]] = Disk(term, vote, write["commit"], kept | written)
+        written = {entry["index"]: self.values.entry(entry) for entry in write["entries"]}
+        disk = disks[write["id"]] = disks[max(disks)].after(write, written)
         last = max([base, *disk.entries])
         # The comparison includes the last entry that the write leaves unchanged.
         prev = max(base, min(written, default=last + 1) - 2)
-        entries = [entry for index, entry in sorted(disk.entries.items()) if index > prev]
-        fields = {"term": term, "vote": vote, "commit": disk.commit, "voters": self.after.voters}
-        self.step("Write", id=write["id"], **fields, last=last, prev=prev, entries=entries)
-
-
-def range_of(m):
-    return m["prev"], m["prev"] + len(m["entries"])
-
-
-def fits(m, state):
-    """Returns whether a node in this state can have created the Append or Fetched message."""
-    prev, last = range_of(m)
-    if m["type"] == "Append":
-        return state.leads and (state.term, state.commit) == (m["term"], m["commit"]) and state.base <= prev <= last <= state.last
-    return state.term == m["term"] and state.base <= prev and last <= state.commit
+        entries = tuple(entry for index, entry in sorted(disk.entries.items()) if index > prev)
+        stored = Record(term=disk.term, vote=disk.vote, commit=disk.commit, last=last, entries=entries, voters=self.after.voters)
+        self.step("Write", id=write["id"], prev=prev, stored=stored)
 
 
 TRANSLATOR = RaftTranslator
