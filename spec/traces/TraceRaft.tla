@@ -10,6 +10,8 @@ VARIABLES
     writeIds,  \* For each node, the id of the engine's write for each element of `writes`.
     early      \* For each node, the Appends that it keeps. For Raft they are still in the network.
 
+TraceView == <<position, writeIds, early>>
+
 TraceInit ==
     /\ Init /\ position = 1
     /\ lastWrite = [n \in Node |-> 0]

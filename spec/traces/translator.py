@@ -68,6 +68,8 @@ class Translator:
 
     # The trace module, which defines TraceInit and TraceNext.
     MODULE = None
+    # An expression of that module that changes in each step. The checker then hashes it instead of the whole state.
+    VIEW = None
     # The default length of a trace. It must reach well into the faults, which last from the second to the seventh second.
     LINES = 6000
     # Each kind of line or message that has no action, and why.

@@ -22,7 +22,8 @@ from check import CHECKER, TlaChecker
 PROFILES = ["members", "swarm", "partition", "quorum", "disk", "members", "lease", "swarm", "stall", "clock"]
 # A trace is one long path. TLC has checked it before its optimising compiler would pay off.
 FLAGS = ["--max-depth", "5000000"] if CHECKER is TlaChecker else ["-workers", "1", "-fpmem", "0.05", "-checkpoint", "0"]
-JAVA_OPTIONS = "-XX:TieredStopAtLevel=1 -Xss64m"
+# TLC unpacks its standard modules into the temporary directory, so concurrent runs must not share it.
+JAVA_OPTIONS = "-XX:TieredStopAtLevel=1 -Xss64m -Djava.io.tmpdir=."
 
 
 class CheckerError(Exception):
@@ -97,7 +98,8 @@ def check(translator, directory):
     records = "".join(f"{name} == {definition}\n" for name, definition in names.values())
     (directory / "Steps.tla").write_text(f"---- MODULE Steps ----\nEXTENDS Integers, TLC\n{records}Steps == <<\n{steps}>>\n====\n")
     constants = "".join(f"    {name} = {tla(value)}\n" for name, value in translator.constants().items())
-    (directory / "Trace.cfg").write_text(f"INIT TraceInit\nNEXT TraceNext\nCONSTANTS\n{constants}")
+    view = f"VIEW {translator.VIEW}\n" if translator.VIEW else ""
+    (directory / "Trace.cfg").write_text(f"INIT TraceInit\nNEXT TraceNext\n{view}CONSTANTS\n{constants}")
     command = [*CHECKER.command, *FLAGS, CHECKER.config, "Trace.cfg", f"{translator.MODULE}.tla"]
     environment = {**os.environ, "JDK_JAVA_OPTIONS": JAVA_OPTIONS}
     with open(directory / "output", "w") as output:
