@@ -65,10 +65,11 @@ Act(action, n, e) ==
       [] action = "Campaign" -> Campaign(n)
       [] action = "OnRequestVote" -> OnRequestVote(e.message)
       [] action = "OnVote" -> OnVote(e.message)
-      [] action = "CountOwnVote" -> CountOwnVote(n)
+      [] action = "CountOwnVote" -> CountOwnVote(n) /\ Agree([role |-> node'[n].role], e)
       [] action = "OnNack" -> OnNack(n, e.term)
       [] action = "StepDown" -> IF node[n].role = "follower" THEN Stutter ELSE StepDown(n)
-      [] action = "AppendMembership" -> AppendMembership(n, e.voters)
+      [] action = "AppendMembership" ->
+            AppendMembership(n, e.target) /\ Agree([voters |-> ConfigOf(node'[n].log).voters], e)
       [] action = "LeaveJointConfig" -> LeaveJointConfig(n)
       [] action = "ResetProgress" -> ResetProgress(n, e.peer)
       [] action = "Apply" -> Apply(n, e.index)

@@ -126,7 +126,7 @@ class RaftTranslator(Translator):
             # Votes are delivered only now, because the state does not show whether a candidate has counted them.
             for vote in process.votes or []:
                 self.step("OnVote", message=vote)
-            self.step("CountOwnVote")
+            self.step("CountOwnVote", role="leader")
             process.votes, process.acknowledged, process.round = None, set(), 0
         elif after.leads and after.last > before.last and line["kind"] != "Append":
             self.step("LeaveJointConfig")
@@ -214,7 +214,7 @@ class RaftTranslator(Translator):
         if not line["accepted"]:
             self.skip("rejected proposal")
         elif kind == "Membership":
-            self.step("AppendMembership", voters=set(body["membership"]["voters"]))
+            self.step("AppendMembership", target=set(body["membership"]["voters"]), voters=self.after.voters)
         else:
             self.step("OnPropose", command=self.values.command(line["payload"]))
 
