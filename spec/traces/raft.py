@@ -207,7 +207,7 @@ class RaftTranslator(Translator):
             process.early_prev = max(process.early_prev or 0, m["prev"])
         else:
             self.step("OnAppend", message=m)
-        process.last_append = m
+            process.last_append, process.is_reply_outdated = m, False
 
     def on_append(self, line):
         kind, body = variant(line["payload"])

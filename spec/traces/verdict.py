@@ -24,6 +24,8 @@ PROFILES = ["members", "swarm", "partition", "quorum", "disk", "members", "lease
 FLAGS = ["--max-depth", "5000000"] if CHECKER is TlaChecker else ["-workers", "1", "-fpmem", "0.05", "-checkpoint", "0"]
 # TLC unpacks its standard modules into the temporary directory, so concurrent runs must not share it.
 JAVA_OPTIONS = "-XX:TieredStopAtLevel=1 -Xss64m -Djava.io.tmpdir=."
+# The advice on TLC's garbage collector, and on invariants that tla-checker could check, says nothing about a trace.
+WARNING = r"^ *warning\b(?!: Please run the Java VM|: these definitions look like boolean predicates)"
 
 
 class CheckerError(Exception):
@@ -110,7 +112,7 @@ def check(translator, directory):
 def find_rejection(output, steps):
     """Returns the line of the first step that has not passed and the reasons, or None if all steps have passed."""
     passed = max(map(int, re.findall(r'<< ?"passed", (\d+) ?>>', output)), default=0)
-    if not re.search(CHECKER.complete, output, re.M) or re.search(r"^ *warning\b(?!: Please run the Java VM)", output, re.M | re.I):
+    if not re.search(CHECKER.complete, output, re.M) or re.search(WARNING, output, re.M | re.I):
         error = re.sub(r'.*"passed", \d+.*\n', "", output[max(output.lower().find("error"), 0) :])
         place = f" at line {steps[passed][0]['line']}, {tla(steps[passed][1])[:500]}" if passed < len(steps) else ""
         raise CheckerError(f"the checker has stopped{place}:\n{error[:2000]}")
