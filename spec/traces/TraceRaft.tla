@@ -33,7 +33,8 @@ Stay == UNCHANGED position
    batches may share a round, which is one read in Raft. *)
 TakeReadyIn(n, rounds, index) ==
     IF \E r \in rounds : reads[r].index = index THEN Stutter
-    ELSE \E ready \in {{q \in node[n].quorumReads : q.id \in rounds /\ IsReady(node[n], q, index)}} :
+    ELSE \E s \in {node[n]} :
+         \E ready \in {{q \in s.quorumReads : q.id \in rounds /\ IsReady(s, q, index)}} :
         /\ Require(ready # {}, "no quorum has reported at most this read index", index)
         /\ TakeReady(n, Lowest({q.id : q \in ready}), index)
 

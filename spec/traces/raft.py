@@ -275,11 +275,10 @@ class RaftTranslator(Translator):
             self.apply(applied)
             if base > old.state.base:
                 self.step("OnTrimmed", index=base)
-        (term, vote), commit = ballot(line["ballot"]), line["commit"]
-        terms = {it for it in terms if it[0] > applied}
-        is_found = lambda disk: (disk.term, disk.vote, disk.commit, disk.terms_above(applied)) == (term, vote, commit, terms)
-        survivor = max((id for id, disk in old.disks.items() if is_found(disk)), default=min(old.disks))
-        self.step("Recover", survivor=survivor, term=term, vote=vote, commit=commit, applied=log_id(line["applied"]), terms=terms)
+        term, vote = ballot(line["ballot"])
+        found = {"term": term, "vote": vote, "commit": line["commit"], "terms": {it for it in terms if it[0] > applied}}
+        survivor = max((id for id, disk in old.disks.items() if disk.summary(applied) == found), default=min(old.disks))
+        self.step("Recover", survivor=survivor, applied=log_id(line["applied"]), **found)
         state = State(term=term, vote=vote, base=base)
         self.processes[line["node"]] = Process(state, {0: old.disks[survivor]}, applied)
 
@@ -331,7 +330,8 @@ class RaftTranslator(Translator):
         """Takes the actions that send these Append and Fetched messages, and heartbeats to the `notified` peers."""
         appends = [m for m in messages if m["type"] == "Append"]
         if appends or notified:
-            self.step("Replicate", peers={m["to"] for m in appends}, ranges=set(map(range_of, appends)), notified=notified)
+            peers, ranges = {m["to"] for m in appends}, set(map(range_of, appends))
+            self.step("Replicate", peers=peers, ranges=ranges, notified=notified)
         for m in messages:
             if m["type"] == "Fetched":
                 self.step("OnFetch", peer=m["to"], prev=m["prev"], last=range_of(m)[1])
@@ -356,8 +356,8 @@ class RaftTranslator(Translator):
         # The comparison includes the last entry that the write leaves unchanged.
         prev = max(base, min(written, default=last + 1) - 2)
         entries = tuple(entry for index, entry in sorted(disk.entries.items()) if index > prev)
-        stored = Record(term=disk.term, vote=disk.vote, commit=disk.commit, last=last, entries=entries, voters=self.after.voters)
-        self.step("Write", id=write["id"], prev=prev, stored=stored)
+        stored = {"term": disk.term, "vote": disk.vote, "commit": disk.commit, "last": last, "entries": entries}
+        self.step("Write", id=write["id"], prev=prev, stored=Record(stored, voters=self.after.voters))
 
 
 TRANSLATOR = RaftTranslator

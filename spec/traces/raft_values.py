@@ -14,7 +14,7 @@ def log_id(value):
 
 
 def kind_of(message):
-    """Returns the kind of a message and its fields. Replies that grant or acknowledge nothing are kinds of their own."""
+    """Returns the kind of a message and its fields. A reply that grants or carries nothing has its own kind."""
     kind, body = variant(message)
     if kind == "AppendReply" and "Matched" not in body["outcome"]:
         return variant(body["outcome"])[0], body
@@ -46,7 +46,8 @@ class State:
         term, vote = ballot(state["ballot"])
         match = None if state["suspended"] else {int(peer): index for peer, index in state["progress"].items()}
         roles = state["role"] == "Leader" or state["suspended"], state["role"] == "Candidate"
-        return State(term, vote, *roles, state["commit"], state["base"], state["last"], frozenset(state["voters"]), match)
+        indexes = state["commit"], state["base"], state["last"]
+        return State(term, vote, *roles, *indexes, frozenset(state["voters"]), match)
 
 
 @dataclass(frozen=True)
@@ -64,12 +65,14 @@ class Disk:
         term, vote = ballot(write["ballot"]) if write["ballot"] else (self.term, self.vote)
         return Disk(term, vote, write["commit"], kept | written)
 
-    def terms_above(self, base):
-        return {(index, entry["term"]) for index, entry in self.entries.items() if index > base}
+    def summary(self, applied):
+        """Returns what a restart shows of this disk."""
+        terms = {(index, entry["term"]) for index, entry in self.entries.items() if index > applied}
+        return {"term": self.term, "vote": self.vote, "commit": self.commit, "terms": terms}
 
 
 class Values:
-    """Converts entries and messages. The specification knows commands and reads by number, so this class numbers them."""
+    """Converts entries and messages, and gives each command and each read a number."""
 
     def __init__(self):
         self.commands, self.queries, self.reads = {}, {}, 0
@@ -85,7 +88,7 @@ class Values:
         return Record(term=entry["ballot"]["round"], command=command, config=config)
 
     def entries(self, records):
-        """The first element is the number of entries. A record is an entry, and the length of a run of no-ops after it."""
+        """The list begins with the number of entries. A record is an entry, and the number of no-ops after it."""
         return tuple(self.entry(first) for first, *run in records[1:] for _ in range(1 + sum(run)))
 
     def new_read(self):
@@ -133,6 +136,8 @@ def range_of(m):
 def fits(m, state):
     """Returns whether a node in this state can have created the Append or Fetched message."""
     prev, last = range_of(m)
+    if state.term != m["term"] or prev < state.base:
+        return False
     if m["type"] == "Append":
-        return state.leads and (state.term, state.commit) == (m["term"], m["commit"]) and state.base <= prev <= last <= state.last
-    return state.term == m["term"] and state.base <= prev and last <= state.commit
+        return state.leads and state.commit == m["commit"] and last <= state.last
+    return last <= state.commit
