@@ -4,10 +4,10 @@
 (* ranges, slots that promises show to be chosen, flexible write quorums, membership changes,    *)
 (* catch-up, snapshots, ReadIndex and quorum reads. The options have their default values.       *)
 (*                                                                                               *)
-(* Left out are leases, engine switches, replaced disks, and the pages of a promise. So is       *)
-(* whatever only decides when a step is taken: timers, pre-vote, Nack, leadership transfer, flow *)
-(* control, the requests for values, and the write that records a new configuration. A message   *)
-(* carries one entry here, so a batch of the engine is several steps.                            *)
+(* Left out are the clocks of leases, engine switches and replaced disks. So is whatever only    *)
+(* decides when a step is taken: timers, pre-vote, Nack, leadership transfer, flow control, the  *)
+(* requests for values, and the write that records a new configuration. A message carries one    *)
+(* entry here, and an action commits one slot, so a step of the engine is several actions.       *)
 (* An action has the name of a function of the engine, and its comment names the file.           *)
 EXTENDS Integers, Sequences, FiniteSets
 
@@ -27,7 +27,9 @@ VARIABLES
 
 vars == <<node, disk, writes, net, proposed, chosen, readFloor, readResult>>
 None == -1
-Max(numbers) == IF numbers = {} THEN 0 ELSE CHOOSE x \in numbers : \A y \in numbers : x >= y
+Max(numbers) ==     \* The first conjunct only saves time on a long run of slots.
+    IF numbers = {} THEN 0
+    ELSE CHOOSE x \in numbers : x + 1 \notin numbers /\ \A y \in numbers : x >= y
 
 (* ---- Ballots, values and logs --------------------------------------------------------------- *)
 \* The ballot 2.3, which is round 2 of node 3, is the integer 23. Zero is below all ballots.
@@ -49,7 +51,9 @@ Put(log, e) == IF BallotAt(log, e.slot) >= e.ballot THEN log ELSE (log \ At(log,
 \* A slot and a ballot identify a value, so a message can name entries without their values.
 Ranges(log) == {[slot |-> e.slot, ballot |-> e.ballot] : e \in log}
 RangeThrough(log, last) ==
-    Ranges({e \in log : e.slot <= last /\ \A i \in e.slot..last : BallotAt(log, i) = e.ballot})
+    LET ballot == BallotAt(log, last)
+        gap == Max((0..last) \ {e.slot : e \in {f \in log : f.ballot = ballot}})
+    IN {[slot |-> i, ballot |-> ballot] : i \in (gap + 1)..last}
 
 (* ---- The state `s` of one node (lib.rs, role.rs) -------------------------------------------- *)
 Follower(s) ==
@@ -64,29 +68,35 @@ Blank ==
      latest |-> Config(0, InitialVoters),   \* The last configuration in `committed`,
      effectiveFrom |-> 0,                   \* the first slot that it decides,
      previous |-> Config(0, InitialVoters), \* and the configuration before it.
+     leaderChosen |-> 0,    \* The highest commit index that the owner of `ballot` has sent,
+     chosenRanges |-> {},   \* and the chosen ranges that its heartbeats have named.
      collected |-> {},      \* Entries that the node has fetched for phase 1.
      reports |-> {},        \* The ReadReport messages for its quorum reads.
      role |-> "follower",   \* Or "candidate" or "leader". A follower uses no field below.
-     promises |-> {},       \* The Promise messages for its ballot.
+     promises |-> {},       \* The pages of the promises for its ballot.
      inherited |-> {},      \* The entries whose values the leader must propose again.
      prepared |-> 0,        \* The version of the last configuration that has promised.
      accepts |-> {},        \* <<slot, node>> for each acceptance of an open slot.
      round |-> 0,           \* The leader's last read round.
      reads |-> {},          \* The reads that wait for a round: [read, index, round].
-     confirms |-> {}]       \* <<round, node>> for each reply to a heartbeat.
+     confirms |-> {}]       \* <<round, node>> for each node's last reply to a heartbeat.
 
 ChosenThrough(s) == Len(s.committed)
 InheritedThrough(s) == Max({ChosenThrough(s), LastSlot(s.inherited)})
-NextSlot(s) == 1 + Max({ChosenThrough(s), LastSlot({e \in s.log : e.ballot = s.ballot})})
-Promised(s, ballot) == IF ballot > s.ballot THEN [Follower(s) EXCEPT !.ballot = ballot] ELSE s
+OpenEntries(s) == Above(s.log, ChosenThrough(s))
+AcceptedThrough(s) == Max({ChosenThrough(s), LastSlot(OpenEntries(s))})
+NextSlot(s) == 1 + Max({ChosenThrough(s), LastSlot({e \in OpenEntries(s) : e.ballot = s.ballot})})
+Promised(s, ballot) ==
+    IF ballot <= s.ballot THEN s
+    ELSE [Follower(s) EXCEPT !.ballot = ballot, !.leaderChosen = 0, !.chosenRanges = {}]
 
 (* ---- Configurations and quorums (membership.rs, write_quorum.rs) ---------------------------- *)
 \* A change of voters that is chosen in slot t decides the slots from t + Window on (section 3).
 \* So ConfigAt is defined only up to ConfigKnownThrough.
 ConfigAt(s, slot) == IF slot >= s.effectiveFrom THEN s.latest ELSE s.previous
 ConfigKnownThrough(s) == ChosenThrough(s) + Window
-Current(s) == ConfigAt(s, ChosenThrough(s) + 1)
-ActiveConfigs(s) == {Current(s), s.latest}
+CurrentConfig(s) == ConfigAt(s, ChosenThrough(s) + 1)
+ActiveConfigs(s) == {CurrentConfig(s), s.latest}
 IsVoter(s, n) == \E c \in ActiveConfigs(s) : n \in c.voters
 
 \* Write quorums need not intersect each other, but each must intersect every election quorum
@@ -113,7 +123,7 @@ Choose(s, value) ==
     LET longer == [s EXCEPT !.committed = Append(@, value),
                             !.accepts = {a \in @ : a[1] > ChosenThrough(s) + 1}]
         t == IF value.version = s.latest.version + 1 THEN ApplyChange(longer, value) ELSE longer
-    IN IF Current(t) = Current(s) THEN t ELSE [t EXCEPT !.reads = {}]
+    IN IF CurrentConfig(t) = CurrentConfig(s) THEN t ELSE [t EXCEPT !.reads = {}]
 ChooseNext(s) == Choose(s, Highest(At(s.log, ChosenThrough(s) + 1)).value)
 
 (* ---- Steps and the disk --------------------------------------------------------------------- *)
@@ -122,10 +132,10 @@ Become(n, t) ==
     /\ chosen' = IF ChosenThrough(t) > Len(chosen) THEN t.committed ELSE chosen
 
 \* Node n changes to state t. It sends the messages `now` at once, and the messages `durable` once
-\* its last write is synced. The commit index is written only along with a promise or an entry.
+\* its last write is synced.
 Output(n, state, now, durable) ==
     \E t \in {state} :     \* Unlike LET, this makes both checkers evaluate `state` only once.
-    LET image == [ballot |-> t.ballot, log |-> t.log, commit |-> ChosenThrough(t)]
+    LET image == [ballot |-> t.ballot, log |-> t.log]
         queue == IF t.ballot = node[n].ballot /\ t.log \subseteq node[n].log THEN writes[n]
                  ELSE Append(writes[n], [image |-> image, held |-> {}])
     IN /\ Become(n, t)
@@ -138,11 +148,14 @@ Step(n, t, now, durable) == Output(n, t, now, durable) /\ UNCHANGED proposed
 (* ---- Phase 1 (section 2.2), once for all slots (section 3) ---------------------------------- *)
 Prepare(ballot, first) == [type |-> "Prepare", ballot |-> ballot, first |-> first]
 
-\* A promise reports ballots without values. Of the chosen slots it reports only the last range.
-Promise(n, s, first) ==
-    LET ranges == RangeThrough(s.log, ChosenThrough(s)) \cup Ranges(Above(s.log, ChosenThrough(s)))
-    IN [type |-> "Promise", from |-> n, ballot |-> s.ballot, first |-> first,
-        accepted |-> Above(ranges, first - 1), chosenThrough |-> ChosenThrough(s)]
+\* A page of a promise covers the slots from `first` to before `next`, which is None on the last
+\* page. It reports ballots without values. Of the chosen slots it reports only the last range.
+Covers(page, slot) == page.first <= slot /\ (page.next = None \/ slot < page.next)
+Promise(n, s, first, next) ==
+    LET ranges == RangeThrough(s.log, ChosenThrough(s)) \cup Ranges(OpenEntries(s))
+    IN [type |-> "Promise", from |-> n, ballot |-> s.ballot, first |-> first, next |-> next,
+        accepted |-> {r \in ranges : Covers([first |-> first, next |-> next], r.slot)},
+        chosenThrough |-> ChosenThrough(s)]
 Senders(messages) == {m.from : m \in messages}
 
 \* election.rs. The Prepare waits for the disk, so that no restart can use the ballot again.
@@ -154,19 +167,18 @@ Campaign(n, round) ==
 \* election.rs: after a Nack, a timeout or the loss of a quorum.
 BecomeFollower(n) == node[n].role # "follower" /\ Step(n, Follower(node[n]), {}, {})
 
-\* prepare_phase.rs. Phase 1 is allowed at any time. The engine asks the voters of a configuration
-\* of which it has learnt, or whose change it is about to propose (`prepare_proposed_config`).
+\* prepare_phase.rs. Phase 1 is allowed at any time. The engine asks for further pages, and asks
+\* the voters of a configuration that it has learnt or is about to propose.
 RequestPromises(n, first) ==
-    /\ node[n].role # "follower" /\ first > ChosenThrough(node[n])
-    /\ Step(n, node[n], {}, {Prepare(node[n].ballot, first)})
+    node[n].role # "follower" /\ Step(n, node[n], {}, {Prepare(node[n].ballot, first)})
 
-OnPrepare(n, m) ==                      \* election.rs
+OnPrepare(n, m, next) ==                \* election.rs
     /\ m.type = "Prepare" /\ m.ballot >= node[n].ballot /\ Owner(m.ballot) # n
-    /\ LET t == Promised(node[n], m.ballot) IN Step(n, t, {}, {Promise(n, t, m.first)})
+    /\ LET t == Promised(node[n], m.ballot) IN Step(n, t, {}, {Promise(n, t, m.first, next)})
 
 OnPromise(n, m) ==                      \* prepare_phase.rs
     /\ m.type = "Promise" /\ m.ballot = node[n].ballot /\ node[n].role # "follower"
-    /\ Step(n, [node[n] EXCEPT !.promises = {p \in @ : p.from # m.from} \cup {m}], {}, {})
+    /\ Step(n, [node[n] EXCEPT !.promises = @ \cup {m}], {}, {})
 
 \* Whether the node holds the value of the next slot, given ranges that another node knows to be
 \* chosen. Every proposal from their ballot on has the chosen value (P2b); an earlier one may not.
@@ -188,67 +200,60 @@ Learn(s, e) == ChooseNext([Promised(s, e.ballot) EXCEPT !.log = Put(@, e)])
 \* the old leader, which has not counted the slot.
 ChooseAcceptedByQuorum(n) ==
     LET s == node[n] IN
-    /\ s.role = "candidate" /\ IsElectionQuorum(Senders(s.promises), Current(s))
+    /\ s.role = "candidate" /\ IsElectionQuorum(Senders(s.promises), CurrentConfig(s))
     /\ \E e \in At(s.log \cup s.collected, ChosenThrough(s) + 1) :
         /\ IsWriteQuorum(Senders({p \in s.promises : BallotAt(p.accepted, e.slot) = e.ballot}),
-                         Current(s))
+                         CurrentConfig(s))
         /\ Step(n, Learn(s, e), {}, {})
 
-\* The promises that report everything from slot `first` on. An acceptor may have compacted the
-\* slots that it knows to be chosen, so its promise counts only once the proposer has caught up.
-Covering(s, first) == {p \in s.promises : p.first <= first /\ p.chosenThrough < first}
-IsElected(promises, configs) == \A c \in configs : IsElectionQuorum(Senders(promises), c)
+\* The entries of earlier ballots, from slot `first` on, whose values the proposer has.
+Available(s, first) ==
+    {e \in Above(s.log \cup s.collected \cup s.inherited, first - 1) : e.ballot < s.ballot}
 
-\* The entries that can stand for `ballot` in `slot`. A higher ballot only enlarges the quorum.
-Available(s, slot, ballot) ==
-    {e \in At(s.log, slot) : e.ballot = ballot}
-        \cup {e \in At(s.collected \cup s.inherited, slot) : e.ballot \in ballot..(s.ballot - 1)}
-
-\* The reported ballot whose value must be proposed again, or 0 (`select`). Any quorum will do for
-\* a slot, so a value that the proposer lacks is skipped if a quorum reports only lower ballots.
-Select(s, slot, promises, configs) ==
-    Max({b \in {BallotAt(p.accepted, slot) : p \in promises} :
-            \/ Available(s, slot, b) # {}
-            \/ ~IsElected({p \in promises : BallotAt(p.accepted, slot) < b}, configs)})
-
-\* Ends phase 1 for the slots from `first` on, which `configs` decide (`inherit`).
-Inherit(n, first, configs) ==
+\* Ends phase 1 for the slots from `first` on, which `configs` decide (`inherit`). The proposer
+\* will propose the values of `entries` again. In each slot, a quorum must report no ballot above
+\* the entry's, or no ballot at all if there is no entry (P2c). Any quorum will do, so `select`
+\* may skip a value that is not in memory. An acceptor may have compacted the slots that it knows
+\* to be chosen, so its promise counts only once the proposer has caught up.
+Inherit(n, first, configs, entries) ==
     LET s == node[n]
-        promises == Covering(s, first)
-        reported == first..Max({LastSlot(p.accepted) : p \in promises})
-        slots == {i \in reported : Select(s, i, promises, configs) > 0}
-        values == [i \in slots |-> Available(s, i, Select(s, i, promises, configs))]
-    IN /\ IsElected(promises, configs) /\ \A i \in slots : values[i] # {}
+        pages == {p \in s.promises : p.chosenThrough < first}
+        last == Max({first} \cup UNION {{p.first, p.next, LastSlot(p.accepted)} : p \in pages})
+        Allowing(i) ==
+            {p \in pages : Covers(p, i) /\ BallotAt(p.accepted, i) <= BallotAt(entries, i)}
+        kept == {e \in s.inherited : At(entries, e.slot) = {}}
+    IN /\ entries \subseteq Available(s, first)
+       /\ \A i \in first..(last + 1), c \in configs : IsElectionQuorum(Senders(Allowing(i)), c)
        /\ Step(n, [s EXCEPT !.role = "leader", !.prepared = s.latest.version, !.collected = {},
-                            !.inherited = {e \in @ : e.slot \notin slots}
-                                              \cup {Highest(values[i]) : i \in slots}], {}, {})
+                            !.inherited = kept \cup entries], {}, {})
 
-BecomeLeader(n) ==                      \* prepare_phase.rs
+BecomeLeader(n, entries) ==             \* prepare_phase.rs
     /\ node[n].role = "candidate" /\ IsVoter(node[n], n)
-    /\ Inherit(n, ChosenThrough(node[n]) + 1, ActiveConfigs(node[n]))
+    /\ Inherit(n, ChosenThrough(node[n]) + 1, ActiveConfigs(node[n]), entries)
 
 \* While a configuration has yet to promise, the leader must not propose in its slots.
 IsPreparing(s) == s.role = "leader" /\ s.prepared < s.latest.version
 ProposalLimit(s) ==
-    IF Current(s).version > s.prepared THEN ChosenThrough(s) + 1 ELSE s.effectiveFrom
+    IF CurrentConfig(s).version > s.prepared THEN ChosenThrough(s) + 1 ELSE s.effectiveFrom
 
 \* prepare_new_config.rs. An earlier leader may have had values chosen by the new voters, of which
 \* the old voters, who elected this leader, know nothing.
-FinishNewConfig(n) ==
+FinishNewConfig(n, entries) ==
     LET s == node[n] IN
     /\ IsPreparing(s)
-    /\ Inherit(n, ProposalLimit(s), {c \in ActiveConfigs(s) : c.version > s.prepared})
+    /\ Inherit(n, ProposalLimit(s), {c \in ActiveConfigs(s) : c.version > s.prepared}, entries)
 
 (* ---- Phase 2 (sections 2.2 and 2.3) --------------------------------------------------------- *)
+Accept(s, e) ==
+    [type |-> "Accept", ballot |-> s.ballot, entry |-> e, chosenThrough |-> ChosenThrough(s)]
+
 \* The Accept does not wait for the leader's disk.
 ProposeNext(n, value) ==
     LET s == node[n]
         e == [slot |-> NextSlot(s), ballot |-> s.ballot, value |-> value]
     IN /\ NextSlot(s) <= ConfigKnownThrough(s)
        /\ IsPreparing(s) => NextSlot(s) < ProposalLimit(s)
-       /\ Output(n, [s EXCEPT !.log = Put(@, e)],
-                 {[type |-> "Accept", ballot |-> s.ballot, entry |-> e,
-                   chosenThrough |-> ChosenThrough(s)]}, {})
+       /\ Output(n, [s EXCEPT !.log = Put(@, e)], {Accept(s, e)}, {})
        /\ proposed' = proposed \cup ({value.command} \ {0})
 
 \* prepare_phase.rs. A hole below an inherited value gets a no-op.
@@ -271,39 +276,57 @@ ProposeNoops(n) == MayPropose(node[n]) /\ ProposeNext(n, Noop)
 ChangeMembership(n, voters) ==
     LET s == node[n] IN
     /\ MayPropose(s) /\ ChosenThrough(s) = InheritedThrough(s) /\ ~IsPreparing(s)
-    /\ Current(s) = s.latest
-    /\ \A e \in Above(s.log, ChosenThrough(s)) : e.ballot = s.ballot => e.value.version = 0
+    /\ CurrentConfig(s) = s.latest
+    /\ \A e \in OpenEntries(s) : e.ballot = s.ballot => e.value.version = 0
     /\ ProposeNext(n, Config(s.latest.version + 1, voters))
 
-\* A leader's commit index covers only the values of its own ballot. Under another ballot this
-\* node may hold a value that the leader's quorum has never seen.
-RECURSIVE FollowLeaderCommit(_, _, _)
-FollowLeaderCommit(s, through, ranges) ==
-    IF \/ ChosenThrough(s) < through /\ BallotAt(s.log, ChosenThrough(s) + 1) = s.ballot
-       \/ HoldsChosen(s, ranges)
-    THEN FollowLeaderCommit(ChooseNext(s), through, ranges) ELSE s
+\* replication.rs. The leader may send its proposals at any time, with its current commit index.
+Replicate(n, slots) ==
+    LET s == node[n]
+        entries == {e \in s.log : e.slot \in slots /\ e.ballot = s.ballot}
+    IN s.role = "leader" /\ Step(n, s, {Accept(s, e) : e \in entries}, {})
 
 IsFromLeader(n, m) == m.ballot >= node[n].ballot /\ Owner(m.ballot) # n
-AcceptLeader(s, ballot) == [Promised(s, ballot) EXCEPT !.collected = {}]
+AcceptLeader(s, ballot, chosenThrough) ==
+    [Promised(s, ballot) EXCEPT !.collected = {}, !.leaderChosen = Max({@, chosenThrough})]
+Accepted(n, e) == [type |-> "Accepted", from |-> n, ballot |-> e.ballot, slot |-> e.slot]
 
 \* follower.rs. A slot that is known to be chosen is not accepted again.
 OnAccept(n, m) ==
     /\ m.type = "Accept" /\ IsFromLeader(n, m)
-    /\ LET s == AcceptLeader(node[n], m.ballot)
-           isOpen == m.entry.slot > ChosenThrough(s)
-           t == IF isOpen THEN [s EXCEPT !.log = Put(@, m.entry)] ELSE s
-           reply == [type |-> "Accepted", from |-> n, ballot |-> m.ballot, slot |-> m.entry.slot]
-       IN Step(n, FollowLeaderCommit(t, m.chosenThrough, {}), {}, IF isOpen THEN {reply} ELSE {})
+    /\ LET s == AcceptLeader(node[n], m.ballot, m.chosenThrough)
+       IN IF m.entry.slot <= ChosenThrough(s) THEN Step(n, s, {}, {})
+          ELSE Step(n, [s EXCEPT !.log = Put(@, m.entry)], {}, {Accepted(n, m.entry)})
 
-RECURSIVE AdvanceChosen(_)
-AdvanceChosen(s) ==
-    IF IsWriteQuorum({n \in Node : <<ChosenThrough(s) + 1, n>> \in s.accepts}, Current(s))
-    THEN AdvanceChosen(ChooseNext(s)) ELSE s
+\* `is_disk_behind` in follower.rs. The node drops the entry, but follows its sender.
+DropAccept(n, m) ==
+    /\ m.type = "Accept" /\ IsFromLeader(n, m)
+    /\ Step(n, AcceptLeader(node[n], m.ballot, m.chosenThrough), {}, {})
+
+SendAcceptQuery(n) ==                   \* `ask` in replication.rs
+    /\ node[n].role = "leader"
+    /\ Step(n, node[n], {[type |-> "AcceptQuery", ballot |-> node[n].ballot]}, {})
+
+OnAcceptQuery(n, m) ==                  \* follower.rs
+    /\ m.type = "AcceptQuery" /\ IsFromLeader(n, m)
+    /\ Step(n, AcceptLeader(node[n], m.ballot, 0), {},
+            {Accepted(n, e) : e \in {f \in OpenEntries(node[n]) : f.ballot = m.ballot}})
 
 OnAccepted(n, m) ==                     \* replication.rs
     /\ m.type = "Accepted" /\ m.ballot = node[n].ballot /\ node[n].role = "leader"
     /\ m.slot > ChosenThrough(node[n])
-    /\ Step(n, AdvanceChosen([node[n] EXCEPT !.accepts = @ \cup {<<m.slot, m.from>>}]), {}, {})
+    /\ Step(n, [node[n] EXCEPT !.accepts = @ \cup {<<m.slot, m.from>>}], {}, {})
+
+HasQuorum(s) ==
+    IsWriteQuorum({n \in Node : <<ChosenThrough(s) + 1, n>> \in s.accepts}, CurrentConfig(s))
+AdvanceChosen(n) == HasQuorum(node[n]) /\ Step(n, ChooseNext(node[n]), {}, {})    \* replication.rs
+
+\* follower.rs. A leader's commit index covers only the values of its own ballot. Under another
+\* ballot this node may hold a value that the leader's quorum has never seen.
+MayFollow(s) ==
+    \/ ChosenThrough(s) < s.leaderChosen /\ BallotAt(s.log, ChosenThrough(s) + 1) = s.ballot
+    \/ HoldsChosen(s, s.chosenRanges)
+FollowLeaderCommit(n) == MayFollow(node[n]) /\ Step(n, ChooseNext(node[n]), {}, {})
 
 \* replication.rs. A heartbeat repeats the last read round or starts the next. It names the chosen
 \* range that ends at slot `last`, because a leader sends no Accept for slots that it has learnt.
@@ -318,24 +341,26 @@ SendHeartbeat(n, round, last) ==
 OnHeartbeat(n, m) ==
     /\ m.type = "Heartbeat" /\ IsFromLeader(n, m)
     /\ LET reply == [type |-> "HeartbeatReply", from |-> n, ballot |-> m.ballot, round |-> m.round]
-           s == AcceptLeader(node[n], m.ballot)
-       IN Step(n, FollowLeaderCommit(s, m.chosenThrough, m.chosenRange),
+           s == AcceptLeader(node[n], m.ballot, m.chosenThrough)
+       IN Step(n, [s EXCEPT !.chosenRanges = Above(@ \cup m.chosenRange, ChosenThrough(s))],
                IF m.round > 0 THEN {reply} ELSE {}, {})
 
 (* ---- Syncs and crashes (section 2.5) -------------------------------------------------------- *)
-\* lib.rs. A proposer counts its own promise and its own acceptances only once they are durable.
-OnPersisted(n) ==
-    /\ writes[n] # <<>>
+\* lib.rs. The first `count` writes are synced. A proposer counts its own promise and its own
+\* acceptances only once they are durable.
+OnPersisted(n, count) ==
+    /\ count \in DOMAIN writes[n]
     /\ LET s == node[n]
-           image == Head(writes[n]).image
+           image == writes[n][count].image
            own == {e \in Above(image.log, ChosenThrough(s)) : e.ballot = s.ballot}
+           promise == Promise(n, s, ChosenThrough(s) + 1, None)
        IN /\ disk' = [disk EXCEPT ![n] = image]
           /\ Become(n,
-                IF s.role = "candidate" /\ image.ballot = s.ballot /\ n \notin Senders(s.promises)
-                THEN [s EXCEPT !.promises = @ \cup {Promise(n, s, ChosenThrough(s) + 1)}]
-                ELSE IF s.role # "leader" THEN s
-                ELSE AdvanceChosen([s EXCEPT !.accepts = @ \cup {<<e.slot, n>> : e \in own}]))
-    /\ net' = net \cup Head(writes[n]).held /\ writes' = [writes EXCEPT ![n] = Tail(@)]
+                IF s.role = "follower" \/ image.ballot # s.ballot THEN s
+                ELSE [s EXCEPT !.accepts = @ \cup {<<e.slot, n>> : e \in own},
+                               !.promises = IF n \in Senders(@) THEN @ ELSE @ \cup {promise}])
+    /\ net' = net \cup UNION {writes[n][i].held : i \in 1..count}
+    /\ writes' = [writes EXCEPT ![n] = SubSeq(@, count + 1, Len(@))]
     /\ UNCHANGED <<proposed, readFloor, readResult>>
 
 \* Replaces the slots up to Len(values). The entries above stay: they may be part of a quorum.
@@ -348,9 +373,12 @@ RECURSIVE ChooseThrough(_, _)
 ChooseThrough(s, slot) == IF ChosenThrough(s) < slot THEN ChooseThrough(ChooseNext(s), slot) ELSE s
 
 \* recovery.rs. The node crashes, loses its unsynced writes and their messages, and restarts.
-Recover(n) ==
+\* `commit` is its stored commit index or its applied index. Both cover only durable entries.
+Recover(n, commit) ==
+    /\ commit \in Len(node[n].snapshot)..ChosenThrough(node[n])
+    /\ {e \in node[n].log : e.slot <= commit} \subseteq disk[n].log
     /\ LET stored == [Blank EXCEPT !.ballot = disk[n].ballot, !.log = disk[n].log]
-       IN Become(n, ChooseThrough(Install(stored, node[n].snapshot), disk[n].commit))
+       IN Become(n, ChooseThrough(Install(stored, node[n].snapshot), commit))
     /\ writes' = [writes EXCEPT ![n] = <<>>]
     /\ UNCHANGED <<disk, net, proposed, readFloor, readResult>>
 
@@ -363,12 +391,12 @@ SendLearned(n, e) ==
 
 OnLearned(n, m) ==                      \* catch_up.rs
     /\ m.type = "Learned" /\ m.isChosen /\ m.entry.slot = ChosenThrough(node[n]) + 1
-    /\ Step(n, AdvanceChosen(Learn(node[n], m.entry)), {}, {})
+    /\ Step(n, Learn(node[n], m.entry), {}, {})
 
 \* inherited.rs. A fetched value survives the ballot for which it was fetched.
 CollectValue(n, m) ==
-    /\ m.type = "Learned" /\ m.entry.slot > ChosenThrough(node[n])
-    /\ Step(n, [Promised(node[n], m.entry.ballot) EXCEPT !.collected = Put(@, m.entry)], {}, {})
+    /\ m.type = "Learned"
+    /\ Step(n, [Promised(node[n], m.entry.ballot) EXCEPT !.collected = @ \cup {m.entry}], {}, {})
 
 OnTrimmed(n, base) ==                   \* snapshot.rs
     /\ base > Len(node[n].snapshot) /\ base <= ChosenThrough(node[n])
@@ -388,7 +416,7 @@ OnSnapshotInstalled(n, m) ==
        IN Step(n, Install(IF isOvertaken THEN Follower(s) ELSE s, m.values), {}, {})
 
 (* ---- Reads ---------------------------------------------------------------------------------- *)
-\* Both modes end with a ReadState. Any node that has committed its index may serve the read.
+\* All modes end with a ReadState. Any node that has committed its index may serve the read.
 IsWaiting(r) == readFloor[r] # None /\ readResult[r] = None
 ReadState(r, index) == [type |-> "ReadState", read |-> r, index |-> index]
 
@@ -399,24 +427,35 @@ BeginRead(r) ==
 \* reads.rs (Raft thesis, section 6.4). An earlier leader may have committed the inherited slots.
 \* Whatever else the read could miss begins at index + 1, so the voters of that slot must have
 \* promised, and must confirm a round that starts after the read has arrived.
+ReadIndex(s) == InheritedThrough(s)
+MayRead(s) ==
+    /\ s.role = "leader" /\ s.prepared >= CurrentConfig(s).version
+    /\ ReadIndex(s) + 1 <= ConfigKnownThrough(s) /\ ConfigAt(s, ReadIndex(s) + 1) = CurrentConfig(s)
+
 OnReadIndex(n, r) ==
     LET s == node[n]
-        index == InheritedThrough(s)
-        waiting == [read |-> r, index |-> index, round |-> s.round + 1]
-    IN /\ IsWaiting(r) /\ s.role = "leader"
-       /\ index + 1 <= ConfigKnownThrough(s) /\ ConfigAt(s, index + 1) = Current(s)
-       /\ s.prepared >= Current(s).version
-       /\ Step(n, [s EXCEPT !.reads = @ \cup {waiting}], {}, {})
+        waiting == [read |-> r, index |-> ReadIndex(s), round |-> s.round + 1]
+    IN IsWaiting(r) /\ MayRead(s) /\ Step(n, [s EXCEPT !.reads = @ \cup {waiting}], {}, {})
+
+\* reads.rs. A lease saves the round once the inherited slots are chosen. This module has no
+\* clocks, so it assumes what a valid lease guarantees: no later leader has committed anything.
+OnLeaseRead(n, r) ==
+    LET s == node[n] IN
+    /\ IsWaiting(r) /\ MayRead(s) /\ ReadIndex(s) = ChosenThrough(s)
+    /\ ChosenThrough(s) >= readFloor[r]     \* The assumption.
+    /\ Step(n, s, {ReadState(r, ChosenThrough(s))}, {})
 
 OnHeartbeatReply(n, m) ==               \* replication.rs
     /\ m.type = "HeartbeatReply" /\ m.ballot = node[n].ballot /\ node[n].role = "leader"
-    /\ Step(n, [node[n] EXCEPT !.confirms = @ \cup {<<m.round, m.from>>}], {}, {})
+    /\ LET others == {c \in node[n].confirms : c[2] # m.from \/ c[1] > m.round}
+       IN Step(n, [node[n] EXCEPT !.confirms = others \cup {<<m.round, m.from>>}], {}, {})
 
 \* reads.rs of engine-core. A write quorum suffices, because it intersects every election quorum.
-TakeConfirmed(n) ==
+TakeConfirmed(n, r) ==
     LET s == node[n] IN \E w \in s.reads :
-        /\ w.round <= s.round
-        /\ IsWriteQuorum({n} \cup {c[2] : c \in {d \in s.confirms : d[1] >= w.round}}, Current(s))
+        /\ w.read = r /\ w.round <= s.round
+        /\ IsWriteQuorum({n} \cup {c[2] : c \in {d \in s.confirms : d[1] >= w.round}},
+                         CurrentConfig(s))
         /\ Step(n, [s EXCEPT !.reads = @ \ {w}], {ReadState(w.read, w.index)}, {})
 
 \* Quorum reads (extensions/quorum_reads.rs; Charapko, Ailijiang & Demirbas, 2019). An acceptor
@@ -424,7 +463,7 @@ TakeConfirmed(n) ==
 \* read here, in place of the engine's boot id and round.
 ReadReport(n, r) ==
     [type |-> "ReadReport", from |-> n, read |-> r,
-     last |-> Max({LastSlot(node[n].log), ChosenThrough(node[n])})]
+     last |-> AcceptedThrough(node[n])]
 
 RunQuorumReads(n, r) ==
     /\ IsWaiting(r)
@@ -439,13 +478,12 @@ OnReadReport(n, m) ==
 
 \* If slot v + 1 was chosen before the read began, a write quorum of its voters holds it, and
 \* no election quorum of these voters reports less. The reader must know who they are.
-ApplyReports(n, r) ==
+ApplyReports(n, r, v) ==
     LET s == node[n]
         reports == {m \in s.reports : m.read = r}
-        indexes == {i \in {Max({m.last, ChosenThrough(s)}) : m \in reports} :
-            /\ i + 1 <= ConfigKnownThrough(s)
-            /\ IsElectionQuorum(Senders({m \in reports : m.last <= i}), ConfigAt(s, i + 1))}
-    IN \E v \in indexes : (\A i \in indexes : v <= i) /\ Step(n, s, {ReadState(r, v)}, {})
+    IN /\ v >= ChosenThrough(s) /\ v + 1 <= ConfigKnownThrough(s)
+       /\ IsElectionQuorum(Senders({m \in reports : m.last <= v}), ConfigAt(s, v + 1))
+       /\ Step(n, [s EXCEPT !.reports = @ \ reports], {ReadState(r, v)}, {})
 
 FinishRead(n, m) ==
     /\ m.type = "ReadState" /\ IsWaiting(m.read) /\ ChosenThrough(node[n]) >= m.index
@@ -455,24 +493,31 @@ FinishRead(n, m) ==
 (* ---- The specification and its properties --------------------------------------------------- *)
 Init ==
     /\ node = [n \in Node |-> Blank] /\ writes = [n \in Node |-> <<>>]
-    /\ disk = [n \in Node |-> [ballot |-> 0, log |-> {}, commit |-> 0]]
+    /\ disk = [n \in Node |-> [ballot |-> 0, log |-> {}]]
     /\ net = {} /\ proposed = {} /\ chosen = <<>>
     /\ readFloor = [r \in Read |-> None] /\ readResult = [r \in Read |-> None]
 
 Next ==
     \/ \E r \in Read : BeginRead(r)
     \/ \E n \in Node :
-        \/ ChooseKnownToAcceptors(n) \/ ChooseAcceptedByQuorum(n) \/ BecomeLeader(n)
-        \/ FinishNewConfig(n) \/ BecomeFollower(n) \/ ReproposeOpenSlots(n) \/ ProposeNoops(n)
-        \/ OnPersisted(n) \/ Recover(n) \/ TakeConfirmed(n)
+        \/ ChooseKnownToAcceptors(n) \/ ChooseAcceptedByQuorum(n) \/ BecomeFollower(n)
+        \/ ReproposeOpenSlots(n) \/ ProposeNoops(n) \/ SendAcceptQuery(n)
+        \/ AdvanceChosen(n) \/ FollowLeaderCommit(n)
+        \/ \E entries \in SUBSET Available(node[n], 1) :
+            BecomeLeader(n, entries) \/ FinishNewConfig(n, entries)
         \/ \E i \in Nat : \/ Campaign(n, i) \/ RequestPromises(n, i) \/ OnTrimmed(n, i)
+                          \/ OnPersisted(n, i) \/ Recover(n, i)
                           \/ RequestSnapshot(n, i) \/ \E j \in Nat : SendHeartbeat(n, i, j)
         \/ \E command \in Command : ProposeOrQueue(n, command)
         \/ \E voters \in SUBSET Node \ {{}} : ChangeMembership(n, voters)
+        \/ \E slots \in SUBSET Nat : Replicate(n, slots)
         \/ \E e \in node[n].log : SendLearned(n, e)
-        \/ \E r \in Read : OnReadIndex(n, r) \/ RunQuorumReads(n, r) \/ ApplyReports(n, r)
-        \/ \E m \in net : \/ OnPrepare(n, m) \/ OnPromise(n, m) \/ OnAccept(n, m)
-                          \/ OnAccepted(n, m) \/ OnHeartbeat(n, m) \/ OnHeartbeatReply(n, m)
+        \/ \E r \in Read : \/ OnReadIndex(n, r) \/ OnLeaseRead(n, r) \/ TakeConfirmed(n, r)
+                           \/ RunQuorumReads(n, r) \/ \E v \in Nat : ApplyReports(n, r, v)
+        \/ \E m \in net : \/ \E next \in Nat \cup {None} : OnPrepare(n, m, next)
+                          \/ OnPromise(n, m) \/ OnAccept(n, m) \/ DropAccept(n, m)
+                          \/ OnAcceptQuery(n, m) \/ OnAccepted(n, m)
+                          \/ OnHeartbeat(n, m) \/ OnHeartbeatReply(n, m)
                           \/ OnLearned(n, m) \/ CollectValue(n, m) \/ OnSnapshotInstalled(n, m)
                           \/ OnReadQuery(n, m) \/ OnReadReport(n, m) \/ FinishRead(n, m)
 
@@ -484,12 +529,8 @@ OneValuePerBallot ==
     LET entries == {m.entry : m \in {a \in net : a.type = "Accept"}}
     IN Cardinality(Ranges(entries)) = Cardinality(entries)
 
-\* What `validate` in recovery.rs demands of a disk, and that the disk holds the chosen values.
-DisksAreValid ==
-    \A n \in Node :
-        /\ \A e \in disk[n].log : e.ballot <= disk[n].ballot
-        /\ \A i \in (Len(node[n].snapshot) + 1)..disk[n].commit :
-            \E e \in At(disk[n].log, i) : e.value = chosen[i]
+\* What `validate` in recovery.rs demands of a disk.
+DisksAreValid == \A n \in Node : \A e \in disk[n].log : e.ballot <= disk[n].ballot
 
 \* All nodes that know the voters of a slot agree on them.
 VotersAgree ==

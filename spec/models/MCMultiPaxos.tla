@@ -76,6 +76,20 @@ Holes ==
                   <<"ProposeOrQueue", 3, 3>>},
      links |-> {{1, 2}, {2, 3}}, slow |-> {}]
 
+\* Two commands are chosen. Candidate 2.3 has the first page of the promise of node 2.
+Pages ==
+    [script |-> Elect(11, 2) \o Submit(11, 1) \o Copy(11, 2) \o Submit(11, 2) \o Copy(11, 2)
+                    \o Count(11) \o Count(11) \o Start(23) \o Do("SendPage", 2, 2)
+                    \o Do("SendLearned", 2, 1) \o Do("CollectValue", 3, 0),
+     choices |-> {<<"RequestPromises", 3, 2>>, <<"SendLearned", 2, 2>>, <<"ProposeOrQueue", 3, 3>>},
+     links |-> {{2, 3}}, slow |-> {}]
+
+Retransmission ==
+    [script |-> Rivals,
+     choices |-> {<<"SendAcceptQuery", 2, 0>>, <<"Replicate", 2, 1>>, <<"DropAccept", 1, 0>>,
+                  <<"Recover", 1, 0>>},
+     links |-> {{1, 2}}, slow |-> {1}]
+
 CatchUp ==
     [script |-> Elect(11, 2) \o Submit(11, 1) \o Copy(11, 4)
                     \o Elect(22, 3) \o Submit(22, 2) \o Copy(22, 3) \o Count(22),
@@ -126,7 +140,8 @@ ReadAtOldLeader ==
 
 ReadAtNewLeader ==
     [script |-> Elect(11, 2) \o Submit(11, 1) \o Copy(11, 2) \o Count(11) \o Start(22),
-     choices |-> {<<"BeginRead", 1, 1>>, <<"OnReadIndex", 2, 1>>, <<"SendHeartbeat", 2, 1>>},
+     choices |-> {<<"BeginRead", 1, 1>>, <<"OnReadIndex", 2, 1>>, <<"SendHeartbeat", 2, 1>>,
+                  <<"OnLeaseRead", 2, 1>>},
      links |-> {{2, 3}}, slow |-> {}]
 
 ReadIndexMove ==
@@ -165,7 +180,7 @@ FlexibleRead ==
 
 Handlers ==
     [Prepare |-> {"OnPrepare"}, Promise |-> {"OnPromise"}, Accept |-> {"OnAccept"},
-     Accepted |-> {"OnAccepted"}, Heartbeat |-> {"OnHeartbeat"},
+     AcceptQuery |-> {"OnAcceptQuery"}, Accepted |-> {"OnAccepted"}, Heartbeat |-> {"OnHeartbeat"},
      HeartbeatReply |-> {"OnHeartbeatReply"}, Learned |-> {"OnLearned", "CollectValue"},
      Snapshot |-> {"OnSnapshotInstalled"}, ReadQuery |-> {"OnReadQuery"},
      ReadReport |-> {"OnReadReport"}, ReadState |-> {"FinishRead"}]
@@ -174,7 +189,8 @@ Reaches(m, n) ==
     \/ plan.script # <<>>
     \/ m.type \in {"Learned", "Snapshot", "ReadState"} /\ \E link \in plan.links : n \in link
     \/ "from" \in DOMAIN m /\ {m.from, n} \in plan.links
-    \/ m.type \in {"Prepare", "Accept", "Heartbeat"} /\ {Owner(m.ballot), n} \in plan.links
+    \/ /\ m.type \in {"Prepare", "Accept", "AcceptQuery", "Heartbeat"}
+       /\ {Owner(m.ballot), n} \in plan.links
 
 \* To keep the models small, a node ignores most copies of a message that it has handled, and the
 \* replies and values for which the engine would not have asked.
@@ -222,33 +238,48 @@ Steps ==
     ELSE IF \E r \in Read : readResult[r] # None THEN {}    \* A model ends with its read.
     ELSE plan.choices \cup UNION {Deliveries(n) \cup FollowUps(n) : n \in UNION plan.links}
 
+Selections(n) ==
+    {entries \in SUBSET Available(node[n], ChosenThrough(node[n]) + 1) :
+        Cardinality({e.slot : e \in entries}) = Cardinality(entries)}
+
 Unsynced == {n \in Node : writes[n] # <<>>}
 Urgent == IF plan.script # <<>> THEN Unsynced ELSE Unsynced \ plan.slow
+
+\* The nodes that can commit a slot. Like the engine, they do so before any other step.
+Committing == {n \in Node : HasQuorum(node[n]) \/ MayFollow(node[n])}
 
 MCInit == Init /\ plan = Plan
 
 MCNext ==
-    \/ \E n \in IF Urgent # {} THEN Urgent ELSE Unsynced : OnPersisted(n) /\ UNCHANGED plan
-    \/ \E step \in IF Urgent # {} THEN {} ELSE Steps :
+    \/ \E n \in Committing : AdvanceChosen(n) /\ UNCHANGED plan
+    \/ \E n \in Committing : FollowLeaderCommit(n) /\ UNCHANGED plan
+    \/ \E n \in IF Committing # {} THEN {} ELSE IF Urgent # {} THEN Urgent ELSE Unsynced :
+        OnPersisted(n, 1) /\ UNCHANGED plan
+    \/ \E step \in IF Committing # {} \/ Urgent # {} THEN {} ELSE Steps :
        \E a \in {step[1]}, n \in {step[2]}, x \in {step[3]} :
         /\ CASE a = "Campaign" -> Campaign(n, x)
              [] a = "BecomeFollower" -> BecomeFollower(n)
              [] a = "RequestPromises" -> RequestPromises(n, x)
-             [] a = "OnPrepare" -> OnPrepare(n, x)
+             [] a = "OnPrepare" -> OnPrepare(n, x, None)
+             [] a = "SendPage" -> \E m \in net : OnPrepare(n, m, x)
              [] a = "OnPromise" -> OnPromise(n, x)
              [] a = "ChooseKnownToAcceptors" -> ChooseKnownToAcceptors(n)
              [] a = "ChooseAcceptedByQuorum" -> ChooseAcceptedByQuorum(n)
-             [] a = "BecomeLeader" -> BecomeLeader(n)
-             [] a = "FinishNewConfig" -> FinishNewConfig(n)
+             [] a = "BecomeLeader" -> \E es \in Selections(n) : BecomeLeader(n, es)
+             [] a = "FinishNewConfig" -> \E es \in Selections(n) : FinishNewConfig(n, es)
              [] a = "ReproposeOpenSlots" -> ReproposeOpenSlots(n)
              [] a = "ProposeOrQueue" -> ProposeOrQueue(n, x)
              [] a = "ProposeNoops" -> ProposeNoops(n)
              [] a = "ChangeMembership" -> ChangeMembership(n, x)
              [] a = "OnAccept" -> OnAccept(n, x)
+             [] a = "Replicate" -> Replicate(n, {x})
+             [] a = "DropAccept" -> \E m \in net : DropAccept(n, m)
+             [] a = "SendAcceptQuery" -> SendAcceptQuery(n)
+             [] a = "OnAcceptQuery" -> OnAcceptQuery(n, x)
              [] a = "OnAccepted" -> OnAccepted(n, x)
              [] a = "SendHeartbeat" -> SendHeartbeat(n, x, ChosenThrough(node[n]))
              [] a = "OnHeartbeat" -> OnHeartbeat(n, x)
-             [] a = "Recover" -> Recover(n)
+             [] a = "Recover" -> \E commit \in 0..ChosenThrough(node[n]) : Recover(n, commit)
              [] a = "SendLearned" -> \E e \in At(node[n].log, x) : SendLearned(n, e)
              [] a = "OnLearned" -> OnLearned(n, x)
              [] a = "CollectValue" -> CollectValue(n, x)
@@ -257,12 +288,14 @@ MCNext ==
              [] a = "OnSnapshotInstalled" -> OnSnapshotInstalled(n, x)
              [] a = "BeginRead" -> BeginRead(x)
              [] a = "OnReadIndex" -> OnReadIndex(n, x)
+             [] a = "OnLeaseRead" -> OnLeaseRead(n, x)
              [] a = "OnHeartbeatReply" -> OnHeartbeatReply(n, x)
-             [] a = "TakeConfirmed" -> TakeConfirmed(n)
+             [] a = "TakeConfirmed" -> \E r \in Read : TakeConfirmed(n, r)
              [] a = "RunQuorumReads" -> RunQuorumReads(n, x)
              [] a = "OnReadQuery" -> OnReadQuery(n, x)
              [] a = "OnReadReport" -> OnReadReport(n, x)
-             [] a = "ApplyReports" -> ApplyReports(n, x)
+             [] a = "ApplyReports" ->
+                    \E v \in 0..ConfigKnownThrough(node[n]) : ApplyReports(n, x, v)
              [] a = "FinishRead" -> FinishRead(n, x)
         /\ plan' = IF plan.script # <<>> THEN [plan EXCEPT !.script = Tail(@)]
                    ELSE [plan EXCEPT !.choices = @ \ {step}]
