@@ -8,8 +8,8 @@ a new role, proposals and reads. The checker decides whether the specification a
 from collections import defaultdict, deque
 from dataclasses import dataclass, field
 
-from paxos_format import Format, Record, ballot, ranges
-from translator import NoAction, Translator, snake_case, variant
+from paxos_format import Format, ballot, ranges
+from translator import NoAction, Record, Translator, snake_case, variant
 
 
 @dataclass
@@ -140,10 +140,13 @@ class MultiPaxos(Translator):
         node, write = self.node, output["write"]
         written = [self.format.entry(entry) for entry in write["entries"]] if write else []
         node.log.update((entry["slot"], entry["ballot"]) for entry in written)
+        self.name_read_round(output)
+        outgoing = [self.decode(output["node"], it["to"], it["message"]) for it in output["messages"]]
         for self.line in node.calls:
             self.before, self.after = node.state, State.of(self.line)
             end = None if self.line is output else self.after.messages
-            self.outgoing = output["messages"][self.before.messages : end]
+            self.outgoing = outgoing[self.before.messages : end]
+            self.incoming = []
             self.request_promises(lambda number: number == self.before.ballot)
             if self.line["kind"] in self.SKIPPED:
                 self.skip(self.line["kind"])
@@ -160,20 +163,23 @@ class MultiPaxos(Translator):
             node.state = self.after
         node.calls = []
         self.finish_reads(output)
-        self.compare(output, written)
+        self.compare(output, written, outgoing)
+
+    def decode(self, sender, receiver, message):
+        messages = self.format.messages(sender, receiver, message)
+        if not messages:
+            self.skip(variant(message)[0] if messages is None else "empty message")
+        return messages or []
 
     def sent(self, kind):
         """Returns the distinct messages of this kind that the current call has produced."""
-        messages = (m for it in self.outgoing for m in self.format.messages(self.line["node"], it["to"], it["message"]) or [])
-        return list(dict.fromkeys(m for m in messages if m["type"] == kind))
+        return list(dict.fromkeys(m for messages in self.outgoing for m in messages if m["type"] == kind))
 
     # ---- Inputs
 
     def on_message(self, line):
-        messages = self.format.messages(line["from"], line["node"], line["message"])
-        if not messages:
-            return self.skip(variant(line["message"])[0] if messages is None else "empty message")
-        for m in messages:
+        self.incoming = self.decode(line["from"], line["node"], line["message"])
+        for m in self.incoming:
             if not self.deliver(m):
                 self.skip("ignored message")
 
@@ -229,8 +235,8 @@ class MultiPaxos(Translator):
     def on_read_index(self, line):
         leading = self.before.leading
         if line["mode"] == "Quorum":
-            self.node.quorum_reads.add(line["line"])
-        elif self.after.read_states > self.before.read_states:
+            return
+        if self.after.read_states > self.before.read_states:
             self.step("OnLeaseRead", read=line["line"])
         elif leading and self.after.leading:
             self.node.index_reads[line["context"]] = line["line"]
@@ -239,13 +245,12 @@ class MultiPaxos(Translator):
                 self.start_reads_except(self.after.leading["deferred_reads"])
 
     def on_output(self, line):
-        node, number = self.node, self.after.quorum_read_round
-        reads = self.format.rounds[line["node"], node.boot, number]
-        is_new = number > self.before.quorum_read_round
-        if is_new:
-            reads[:] = sorted(node.quorum_reads)
-            node.queried.update(reads)
-        for read in reads if is_new else [m["read"] for m in self.sent("ReadQuery")]:
+        if self.after.quorum_read_round > self.before.quorum_read_round:
+            reads = self.format.rounds[line["node"], self.node.boot, self.after.quorum_read_round]
+        else:
+            reads = [m["read"] for m in self.sent("ReadQuery")]
+        for read in reads:
+            self.node.queried.add(read)
             self.step("RunQuorumReads", read=read)
 
     # ---- What a call has changed or sent
@@ -278,10 +283,9 @@ class MultiPaxos(Translator):
         before, after, node = self.before, self.after, self.node
         is_new_ballot = after.ballot > before.ballot
         campaigns = is_new_ballot and after.ballot % 10 == self.line["node"]
-        if is_new_ballot and self.line["kind"] == "Message" and "Learned" in self.line["message"]:
-            for m in self.format.messages(self.line["from"], self.line["node"], self.line["message"]):
-                if m["entry"]["ballot"] == after.ballot:
-                    self.step("CollectValue", m=m)
+        for m in self.incoming if is_new_ballot else []:
+            if m["type"] == "Learned" and m["entry"]["ballot"] == after.ballot:
+                self.step("CollectValue", m=m)
         if before.role != "follower" and (campaigns or after.role == "follower"):
             self.step("BecomeFollower")
         if campaigns:
@@ -335,6 +339,13 @@ class MultiPaxos(Translator):
 
     # ---- Reads
 
+    def name_read_round(self, output):
+        """A round of quorum reads begins with an output, and serves the reads that have arrived before."""
+        node, number = self.node, output["state"]["paxos"]["quorum_read_round"]
+        node.quorum_reads.update(line["line"] for line in node.calls if line.get("mode") == "Quorum")
+        if number > node.state.quorum_read_round:
+            self.format.rounds[output["node"], node.boot, number] = sorted(node.quorum_reads)
+
     def start_reads(self):
         if self.after.current_version != self.before.current_version:
             self.node.indexed.clear()
@@ -349,7 +360,7 @@ class MultiPaxos(Translator):
     def apply_reports(self, below=0, completed=()):
         """The engine shows the index of a quorum read late. It has found the index before it commits a higher slot."""
         for read in sorted(self.node.quorum_reads):
-            if read in completed or self.read_indexes.get(read, below) < below:
+            if read in completed or read in self.node.queried and self.read_indexes.get(read, below) < below:
                 self.node.quorum_reads.remove(read)
                 self.node.queried.discard(read)
                 self.step("ApplyReports", read=read, index=self.read_indexes[read])
@@ -362,30 +373,21 @@ class MultiPaxos(Translator):
 
     # ---- Outputs
 
-    def compare(self, output, written):
+    def compare(self, output, written, outgoing):
         after, write, node = self.after, output["write"], self.node
-        leading = after.leading and [
-            after.leading["prepared"],
-            max(after.leading["inherited_through"], after.commit),
-            after.leading["next_slot"],
-            after.leading["round"],
-        ]
-        state = {
-            "role": after.role,
-            "ballot": after.ballot,
-            "base": after.base,
-            "commit": output["commit"],
-            "last": output["state"]["last"],
-            "voters": set(output["state"]["voters"]),
-            "versions": [after.current_version, after.latest_version],
-            "leading": leading or [],
-        }
-        sent = set()
-        for it in output["messages"]:
-            messages = self.format.messages(output["node"], it["to"], it["message"])
-            if not messages:
-                self.skip(variant(it["message"])[0] if messages is None else "empty message")
-            sent.update((it["after"], m) for m in messages or [])
+        leader = after.leading
+        inherited_through = leader and max(leader["inherited_through"], after.commit)
+        state = Record(
+            role=after.role,
+            ballot=after.ballot,
+            base=after.base,
+            commit=output["commit"],
+            last=output["state"]["last"],
+            voters=frozenset(output["state"]["voters"]),
+            versions=(after.current_version, after.latest_version),
+            leading=(leader["prepared"], inherited_through, leader["next_slot"], leader["round"]) if leader else (),
+        )
+        sent = {(it["after"], m) for it, messages in zip(output["messages"], outgoing) for m in messages}
         for _, read in self.completed[output["line"]]:
             if read not in self.quorum_reads:
                 sent.add((0, Record(type="ReadState", read=read, index=self.read_indexes[read])))

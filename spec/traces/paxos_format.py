@@ -3,16 +3,9 @@
 import json
 from collections import defaultdict
 
-from translator import variant
+from translator import Record, variant
 
 NONE = -1
-
-
-class Record(dict):
-    """A TLA+ record that can be a member of a set."""
-
-    def __hash__(self):
-        return hash(frozenset(self.items()))
 
 
 def ballot(value):
