@@ -120,6 +120,9 @@ Act(a, n, step) ==
       [] a = "OnReadReport" -> OnReadReport(n, step.m)
       [] a = "ApplyReports" -> ApplyReports(n, step.read, step.index)
 
+\* All ways to take a step lead to the same state.
+TraceView == position
+
 TraceInit == Init /\ position = 1 /\ writeIds = [n \in Node |-> <<>>]
 
 TraceNext ==
