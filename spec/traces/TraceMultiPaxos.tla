@@ -23,7 +23,7 @@ Commit(n, ballot, learned) ==
     /\ BallotAt(node'[n].log, slot) = ballot
     /\ Require(node'[n].committed[slot] = chosen'[slot], "two values are chosen in a slot", slot)
 
-\* The engine shows the values that it has inherited. Each stands for its entry of the highest ballot.
+\* The engine shows only the inherited values. Each stands for its entry of the highest ballot.
 Inherited(n, first, values) ==
     LET available == Available(node[n], first)
         matches == {{e \in At(available, v.slot) : e.value \in v.values} : v \in values}
@@ -68,14 +68,17 @@ IsSent(n, m, after, ids) ==
          IN /\ Require(holders # {}, "the specification has not sent this message", m)
             /\ Require(\E id \in holders : id <= after, "a message does not wait for its write", m)
 
+NoWrite == [id |-> 0, ballot |-> 0, entries |-> {}]
+
 \* Compares an output. The messages are then lost, because each delivery names its message.
 Compare(n, step) ==
-    LET write == IF "write" \in DOMAIN step THEN step.write ELSE [id |-> 0, ballot |-> 0, entries |-> {}]
+    LET write == IF "write" \in DOMAIN step THEN step.write ELSE NoWrite
+        reads == {m \in net : m.type = "ReadState"}
         ids == writeIds[n] \o [i \in 1..(Len(writes[n]) - Len(writeIds[n])) |-> write.id]
     IN /\ Agree(State(node[n]), step.state)
        /\ Agree(Written(n), [writtenBallot |-> write.ballot, writtenEntries |-> write.entries])
        /\ {} = {sent \in step.sent : ~IsSent(n, Message(sent[2]), sent[1], ids)}
-       /\ {} = {m \in net : m.type = "ReadState" /\ ~Require(m.index >= readFloor[m.read], "a read is stale", m)}
+       /\ {} = {m \in reads : ~Require(m.index >= readFloor[m.read], "a read is stale", m)}
        /\ writeIds' = [writeIds EXCEPT ![n] = ids] /\ net' = {}
        /\ UNCHANGED <<node, disk, writes, proposed, chosen, readFloor, readResult>>
 
@@ -99,9 +102,11 @@ Act(a, n, step) ==
       [] a = "RequestPromises" -> RequestPromises(n, step.first)
       [] a = "OnPrepare" -> OnPrepare(n, step.m, step.next)
       [] a = "OnPromise" -> OnPromise(n, Message(step.m))
-      [] a = "BecomeLeader" -> BecomeLeader(n, Inherited(n, ChosenThrough(node[n]) + 1, step.values))
+      [] a = "BecomeLeader" ->
+            BecomeLeader(n, Inherited(n, ChosenThrough(node[n]) + 1, step.values))
       \* An earlier action of the same engine step may have had the effect of these two.
-      [] a = "BecomeFollower" -> IF node[n].role = "follower" THEN UNCHANGED vars ELSE BecomeFollower(n)
+      [] a = "BecomeFollower" ->
+            IF node[n].role = "follower" THEN UNCHANGED vars ELSE BecomeFollower(n)
       [] a = "FinishNewConfig" ->
             IF node[n].prepared >= step.prepared THEN UNCHANGED vars
             ELSE FinishNewConfig(n, Inherited(n, ProposalLimit(node[n]), step.values))
@@ -109,8 +114,9 @@ Act(a, n, step) ==
       [] a = "CollectValue" -> CollectValue(n, step.m)
       [] a = "OnTrimmed" -> OnTrimmed(n, step.base)
       [] a = "OnSnapshotInstalled" ->
-            /\ Require(step.base <= Len(chosen), "a snapshot has slots that are not chosen", step.base)
-            /\ OnSnapshotInstalled(n, [type |-> "Snapshot", values |-> SubSeq(chosen, 1, step.base)])
+            /\ Require(step.base <= Len(chosen), "a snapshot's base is not chosen", step.base)
+            /\ OnSnapshotInstalled(n, [type |-> "Snapshot",
+                                       values |-> SubSeq(chosen, 1, step.base)])
       [] a = "BeginRead" -> BeginRead(step.read)
       [] a = "OnReadIndex" -> OnReadIndex(n, step.read)
       [] a = "OnLeaseRead" -> OnLeaseRead(n, step.read)
@@ -129,7 +135,8 @@ TraceNext ==
     /\ HasStep
     /\ \E step \in {Current} : \E a \in {step.action}, n \in {step.node} :
         CASE a = "Compare" -> Compare(n, step)
-          [] a = "OnPersisted" -> Sync(n, Max({i \in DOMAIN writeIds[n] : writeIds[n][i] <= step.write}))
+          [] a = "OnPersisted" ->
+                Sync(n, Max({i \in DOMAIN writeIds[n] : writeIds[n][i] <= step.write}))
           [] a = "SyncBeforeCrash" -> Sync(n, SyncedBeforeCrash(n, step))
           [] a = "Recover" -> Restart(n, step)
           [] OTHER -> Act(a, n, step) /\ UNCHANGED writeIds

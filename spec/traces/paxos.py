@@ -1,36 +1,15 @@
 """Translates a run of Multi-Paxos into steps of TraceMultiPaxos.tla.
 
 A node's calls are translated when its next output arrives, because only the output shows their messages and entries.
-Each call becomes the action for its input, followed by the actions that explain how the node's state has changed: commits,
-a new role, proposals and reads. The checker decides whether the specification allows them.
+Each call becomes the action for its input, if that is not skipped, and then the actions that explain how the node's
+state has changed: commits, a new role, proposals and reads. The checker decides whether the specification allows them.
 """
 
 from collections import defaultdict, deque
 from dataclasses import dataclass, field
 
-from paxos_format import Format, ballot, ranges
+from paxos_format import Format, State, ballot, ranges
 from translator import NoAction, Record, Translator, snake_case, variant
-
-
-@dataclass
-class State:
-    """The projection of an engine's state; see engine-multipaxos/src/projection.rs."""
-
-    ballot: int
-    commit: int
-    base: int
-    role: str = "follower"
-    current_version: int = 0
-    latest_version: int = 0
-    quorum_read_round: int = 0
-    messages: int = 0
-    read_states: int = 0
-    leading: dict | None = None
-
-    @staticmethod
-    def of(line):
-        state = line["state"]
-        return State(ballot(state["ballot"]), state["commit"], state["base"], **state["paxos"])
 
 
 @dataclass
@@ -48,9 +27,10 @@ class Node:
     learned: dict = field(default_factory=lambda: defaultdict(set))
     # The appended values that have no slot yet.
     queue: deque = field(default_factory=deque)
-    # The quorum reads that have no index yet, and those among them that have been in a query.
+    # The quorum reads that have no index yet, those among them that have been in a query, and those with an index.
     quorum_reads: set = field(default_factory=set)
     queried: set = field(default_factory=set)
+    resolved: set = field(default_factory=set)
     # The reads at a leader that wait for a round, by context, and the contexts that have an index.
     index_reads: dict = field(default_factory=dict)
     indexed: set = field(default_factory=set)
@@ -74,18 +54,21 @@ class MultiPaxos(Translator):
         "LearnReport": "flow control",
         "empty message": "it has no entry, slot or read, so it is only flow control",
         "ignored message": "it is outdated, or the node declines it; any message may be lost",
+        "ignored input": "a read at a node that does not lead, or a base that the log has already passed",
         "rejected append": "it changes nothing",
-        "call before a crash": "no output follows it, so it has no effect",
+        "call without an output": "the node crashes or the trace ends first, so the call has no effect",
     }
 
     def __init__(self, start):
         super().__init__(start)
         self.format = Format()
         self.nodes = {}
-        # A read is named by the number of its line. These are its index, and the reads that each output completes.
+        # The node of the current call, its states before and after the call, and the call's messages.
+        self.node = self.before = self.after = None
+        self.incoming, self.outgoing = [], []
+        # A read is named by the number of its line. These map a read to its index, and an output to its reads.
         self.read_indexes = {}
         self.completed = defaultdict(list)
-        self.quorum_reads = set()
 
     def constants(self):
         return {
@@ -109,14 +92,18 @@ class MultiPaxos(Translator):
                 self.step("BeginRead", read=line["line"])
             elif line["kind"] == "Output":
                 self.translate_calls(line)
+        for node in self.nodes.values():
+            self.drop_calls(node)
+
+    def drop_calls(self, node):
+        for _ in node.calls:
+            self.skip("call without an output")
 
     def find_read_indexes(self, lines):
         reads = {}
         for line in lines:
             if line["kind"] == "ReadIndex":
                 reads[line["node"], line["context"]] = line["line"]
-                if line["mode"] == "Quorum":
-                    self.quorum_reads.add(line["line"])
             for result in line.get("reads", []):
                 read = reads[line["node"], result["context"]]
                 self.read_indexes[read] = result["index"]
@@ -127,8 +114,7 @@ class MultiPaxos(Translator):
         promise = ballot(line["ballot"]) if line["ballot"] else 0
         commit = max(line["commit"], line["applied"]["index"])
         if self.node:
-            for _ in self.node.calls:
-                self.skip("call before a crash")
+            self.drop_calls(self.node)
             self.step("SyncBeforeCrash", ballot=promise, log=log, base=base)
             if base > self.node.state.base:
                 self.step("OnTrimmed" if base <= self.node.state.commit else "OnSnapshotInstalled", base=base)
@@ -146,8 +132,7 @@ class MultiPaxos(Translator):
         for self.line in node.calls:
             self.before, self.after = node.state, State.of(self.line)
             end = None if self.line is output else self.after.messages
-            self.outgoing = outgoing[self.before.messages : end]
-            self.incoming = []
+            self.incoming, self.outgoing = [], outgoing[self.before.messages : end]
             self.request_promises(lambda number: number == self.before.ballot)
             if self.line["kind"] in self.SKIPPED:
                 self.skip(self.line["kind"])
@@ -159,6 +144,8 @@ class MultiPaxos(Translator):
             self.request_promises(lambda number: number != self.before.ballot)
             if self.after.leading:
                 self.propose()
+                if self.after.current_version != self.before.current_version:
+                    node.indexed.clear()
                 self.start_reads()
                 self.replicate()
             node.state = self.after
@@ -224,26 +211,30 @@ class MultiPaxos(Translator):
         self.step("OnPersisted", write=line["write"])
 
     def on_trimmed(self, line):
-        if line["base"]["index"] > self.before.base:
-            self.step("OnTrimmed", base=line["base"]["index"])
+        if line["base"]["index"] <= self.before.base:
+            return self.skip("ignored input")
+        self.step("OnTrimmed", base=line["base"]["index"])
 
     def on_snapshot_installed(self, line):
         base = line["base"]["index"]
-        if base > self.before.base:
-            self.apply_reports(below=base)
-            self.step("OnSnapshotInstalled", base=base)
+        if base <= self.before.base:
+            return self.skip("ignored input")
+        self.apply_reports(below=base)
+        self.step("OnSnapshotInstalled", base=base)
 
     def on_read_index(self, line):
         leading = self.before.leading
         if line["mode"] == "Quorum":
-            return
+            return  # The read waits for the next round; see name_read_round.
         if self.after.read_states > self.before.read_states:
             self.step("OnLeaseRead", read=line["line"])
         elif leading and self.after.leading:
             self.node.index_reads[line["context"]] = line["line"]
             # Otherwise the read gets its index once phase 1 is over, which may be later in this call.
             if leading["prepared"] >= self.before.current_version:
-                self.start_reads_except(self.after.leading["deferred_reads"])
+                self.start_reads()
+        else:
+            self.skip("ignored input")
 
     def on_output(self, line):
         if self.after.quorum_read_round > self.before.quorum_read_round:
@@ -348,13 +339,8 @@ class MultiPaxos(Translator):
             self.format.rounds[output["node"], node.boot, number] = sorted(node.quorum_reads)
 
     def start_reads(self):
-        if self.after.current_version != self.before.current_version:
-            self.node.indexed.clear()
-        self.start_reads_except(self.after.leading["deferred_reads"])
-
-    def start_reads_except(self, deferred):
         for context, read in self.node.index_reads.items():
-            if context not in deferred and context not in self.node.indexed:
+            if context not in self.after.leading["deferred_reads"] and context not in self.node.indexed:
                 self.node.indexed.add(context)
                 self.step("OnReadIndex", read=read)
 
@@ -364,6 +350,7 @@ class MultiPaxos(Translator):
             if read in completed or read in self.node.queried and self.read_indexes.get(read, below) < below:
                 self.node.quorum_reads.remove(read)
                 self.node.queried.discard(read)
+                self.node.resolved.add(read)
                 self.step("ApplyReports", read=read, index=self.read_indexes[read])
 
     def finish_reads(self, output):
@@ -376,21 +363,10 @@ class MultiPaxos(Translator):
 
     def compare(self, output, written, outgoing):
         after, write, node = self.after, output["write"], self.node
-        leader = after.leading
-        inherited_through = leader and max(leader["inherited_through"], after.commit)
-        state = Record(
-            role=after.role,
-            ballot=after.ballot,
-            base=after.base,
-            commit=output["commit"],
-            last=output["state"]["last"],
-            voters=frozenset(output["state"]["voters"]),
-            versions=(after.current_version, after.latest_version),
-            leading=(leader["prepared"], inherited_through, leader["next_slot"], leader["round"]) if leader else (),
-        )
+        state = after.compared(output)
         sent = {(it["after"], m) for it, messages in zip(output["messages"], outgoing) for m in messages}
         for _, read in self.completed[output["line"]]:
-            if read not in self.quorum_reads:
+            if read not in node.resolved:
                 sent.add((0, Record(type="ReadState", read=read, index=self.read_indexes[read])))
         if not write:
             return self.step("Compare", state=state, sent=sent)

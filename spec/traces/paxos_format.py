@@ -1,7 +1,11 @@
-"""Converts the ballots, entries and messages of Multi-Paxos from JSON to the values of MultiPaxos.tla."""
+"""Converts the states, entries and messages of Multi-Paxos from JSON to the values of MultiPaxos.tla.
+
+The fields of a message that serve only leases, catch-up or flow control are dropped.
+"""
 
 import json
 from collections import defaultdict
+from dataclasses import dataclass
 
 from translator import Record, variant
 
@@ -19,6 +23,42 @@ def ranges(values):
 
 def slots(pairs):
     return [slot for first, last in pairs for slot in range(first, last + 1)]
+
+
+@dataclass
+class State:
+    """The projection of an engine's state; see engine-multipaxos/src/projection.rs."""
+
+    ballot: int
+    commit: int
+    base: int
+    role: str = "follower"
+    current_version: int = 0
+    latest_version: int = 0
+    quorum_read_round: int = 0
+    messages: int = 0
+    read_states: int = 0
+    leading: dict | None = None
+
+    @staticmethod
+    def of(line):
+        state = line["state"]
+        return State(ballot(state["ballot"]), state["commit"], state["base"], **state["paxos"])
+
+    def compared(self, output):
+        """Returns the record that TraceMultiPaxos compares with the specification's state at an output."""
+        leader = self.leading
+        inherited_through = leader and max(leader["inherited_through"], self.commit)
+        return Record(
+            role=self.role,
+            ballot=self.ballot,
+            base=self.base,
+            commit=output["commit"],
+            last=output["state"]["last"],
+            voters=frozenset(output["state"]["voters"]),
+            versions=(self.current_version, self.latest_version),
+            leading=(leader["prepared"], inherited_through, leader["next_slot"], leader["round"]) if leader else (),
+        )
 
 
 class Format:
@@ -55,7 +95,7 @@ class Format:
         return [Record(type="Learned", entry=entry, isChosen=entry["slot"] <= chosen_through) for entry in entries]
 
     def messages(self, sender, receiver, message):
-        """Returns the messages of the specification that an engine's message stands for, or None if its kind has none."""
+        """Returns the specification's messages for an engine's message, or None if its kind has none."""
         kind, it = variant(message)
         own = Record(type=kind, ballot=ballot(it["ballot"])) if "ballot" in it else Record(type=kind)
         reply = {**own, "from": sender}
@@ -64,9 +104,11 @@ class Format:
                 return [Record(own, first=it["from"])]
             case "Promise":
                 page = Record(reply, first=it["from"], next=it["next"] or NONE, accepted=ranges(it["accepted"]))
-                return [Record(page, chosenThrough=it["chosen_through"]), *self.learned(it["values"], it["chosen_through"])]
+                values = self.learned(it["values"], it["chosen_through"])
+                return [Record(page, chosenThrough=it["chosen_through"]), *values]
             case "Accept":
-                return [Record(own, entry=entry, chosenThrough=it["chosen_through"]) for entry in self.entries(it["entries"])]
+                entries = self.entries(it["entries"])
+                return [Record(own, entry=entry, chosenThrough=it["chosen_through"]) for entry in entries]
             case "Accepted":
                 return [Record(reply, slot=slot) for slot in slots(it["slots"])]
             # The receiver of a TimeoutNow follows its sender as after a query. Its campaign is an action of its own.
