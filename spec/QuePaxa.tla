@@ -124,7 +124,7 @@ NewProcess(process) ==
 
 Stored(s) == [log |-> s.log, base |-> s.base, registers |-> s.registers]
 NextSlot(s) == Len(s.log) + 1
-LastIndex(s) == Max({Len(s.log)} \cup {r.slot : r \in s.registers})
+LastIndex(s) == Max({Len(s.log)} \cup {r.slot : r \in Above(s.registers, Len(s.log))})
 
 (* A recorder ignores a request for a decided slot, because it may have dropped the register. It
    also ignores a request of an epoch that it knows to have ended below the slot. *)
@@ -160,14 +160,17 @@ EnterEpoch(s, epoch) ==
 CloseThrough(s, slot) ==
     [s EXCEPT !.driven = Above(@, slot), !.decisions = Above(@, slot), !.open = Above(@, slot)]
 
-(* If the decided value is already the slot's entry, nothing is written and the register stays.
-   Otherwise the value replaces the register, which marks the slot as decided; see Restart. *)
+(* Whether a decided value is already the slot's entry, and need not be written again. *)
+IsHeld(s, slot, e, value) ==
+    ~EndsEpoch(value) /\ \E r \in RegisterIn(s, slot, e) : Favourite(r).value = value
+
+(* If the value is held, nothing is written and the register stays. Otherwise the value replaces
+   the register, which marks the slot as decided; see Restart. *)
 DecideNext(s, value) ==
     LET slot == NextSlot(s)
-        isHeld == \E r \in RegisterIn(s, slot, s.epoch.number) : Favourite(r).value = value
         extended == [CloseThrough(s, slot) EXCEPT
             !.log = Append(@, value),
-            !.registers = IF isHeld /\ ~EndsEpoch(value) THEN @ ELSE Without(@, slot)]
+            !.registers = IF IsHeld(s, slot, s.epoch.number, value) THEN @ ELSE Without(@, slot)]
     IN  IF EndsEpoch(value) THEN EnterEpoch(extended, NextEpoch(s.epoch, value)) ELSE extended
 
 (* A decision counts only once all earlier slots are known, since they may end its epoch. *)
@@ -181,17 +184,20 @@ Learn(s, slot, value) ==
                             !.decisions = Put(@, [slot |-> slot, value |-> value])])
 
 -----------------------------------------------------------------------------
-(* Messages and writes: lib.rs, message.rs. A message without `to` is for all nodes. *)
+(* Messages and writes: lib.rs, message.rs. A message without `to` is for all nodes. An action
+   that counts responses finds them in the set `received`, which Next takes from the network. *)
 
 Send(messages) == network' = network \cup messages
 
 Decided(s, slot, v) == [type |-> "Decided", epoch |-> s.epoch.number, slot |-> slot, value |-> v]
 
-(* The decided slots whose entry is a leader's value. Every message of the engine reports them. *)
-RECURSIVE LeaderRun(_)
-LeaderRun(s) ==
-    {[type |-> "LeaderRun", epoch |-> r.epoch, slot |-> r.slot] :
-        r \in {x \in s.registers : x.slot <= Len(s.log) /\ Favourite(x).id = LeaderId}}
+(* The decided slots above `last` whose entry is a leader's value. From now on, every message of
+   the engine may report them. *)
+RECURSIVE LeaderRun(_, _)
+LeaderRun(s, last) ==
+    IF Len(s.log) = last THEN {}
+    ELSE {[type |-> "LeaderRun", epoch |-> r.epoch, slot |-> r.slot] : r \in
+            {x \in Above(s.registers, last) : x.slot <= Len(s.log) /\ Favourite(x).id = LeaderId}}
 
 (* Node n enters the state s and sends `messages` at once. It sends `responses` once s is synced,
    even to its own proposer. Until then, its disk has the content `stored`. *)
@@ -202,7 +208,8 @@ StepWithDisk(n, s, stored, messages, responses) ==
         /\ chosen' = IF Len(next.log) > Len(chosen) THEN next.log ELSE chosen
         /\ disk' = [disk EXCEPT ![n] = IF n \in SlowDisks THEN stored ELSE Stored(next)]
         /\ held' = IF n \in SlowDisks THEN [held EXCEPT ![n] = @ \cup responses] ELSE held
-        /\ Send(messages \cup LeaderRun(next) \cup (IF n \in SlowDisks THEN {} ELSE responses))
+        /\ Send(messages \cup LeaderRun(next, Len(node[n].log))
+                         \cup (IF n \in SlowDisks THEN {} ELSE responses))
         /\ UNCHANGED proposed
 
 RECURSIVE Step(_, _, _, _)
@@ -214,19 +221,21 @@ OnPersisted(n) ==
     /\ held' = [held EXCEPT ![n] = {}]
     /\ UNCHANGED <<node, proposed, chosen, readVars>> /\ Send(held[n])
 
-(* recovery.rs: a node crashes and starts again. The store may lose the commit index, so the
-   prefix may shrink to the last slot that is marked as decided or is in the snapshot. *)
-Restart(n) ==
-    \E last \in 0..Len(disk[n].log) :
-        LET recovered == [NewProcess(Process(n, node[n].process.boot + 1)) EXCEPT
-                !.log = SubSeq(disk[n].log, 1, last),
-                !.base = disk[n].base,
-                !.registers = disk[n].registers]
-        IN  /\ \A slot \in (last + 1)..Len(disk[n].log) : At(disk[n].registers, slot) # {}
-            /\ node' = [node EXCEPT ![n] = EnterEpoch(recovered, EpochAfter(disk[n].log, last))]
-            /\ disk' = [disk EXCEPT ![n] = Stored(node'[n])]
-            /\ held' = [held EXCEPT ![n] = {}]
-            /\ UNCHANGED <<proposed, chosen, readVars>> /\ Send({})
+(* recovery.rs: a node crashes, and starts again with the prefix through `last`. The store may lose
+   the commit index, so the prefix may shrink to the last slot that is marked as decided or is in the
+   snapshot. It may also exceed the prefix of the last sync: the state machine stores its applied
+   index, and applies a decided entry as soon as that entry is durable. *)
+Restart(n, last) ==
+    LET log == SubSeq(node[n].log, 1, last)
+        recovered == [NewProcess(Process(n, node[n].process.boot + 1)) EXCEPT
+            !.log = log, !.base = disk[n].base, !.registers = disk[n].registers]
+    IN  /\ \A slot \in (last + 1)..Len(disk[n].log) : At(disk[n].registers, slot) # {}
+        /\ \A slot \in (Len(disk[n].log) + 1)..last :
+            IsHeld(disk[n], slot, EpochAfter(log, slot).number, log[slot])
+        /\ node' = [node EXCEPT ![n] = EnterEpoch(recovered, EpochAfter(node[n].log, last))]
+        /\ disk' = [disk EXCEPT ![n] = Stored(node'[n])]
+        /\ held' = [held EXCEPT ![n] = {}]
+        /\ UNCHANGED <<proposed, chosen, readVars>> /\ Send({})
 
 (* hedging.rs: a client proposes a command. From now on, any node may propose it in any slot. *)
 AppendCommand(c) ==
@@ -269,10 +278,10 @@ OnRecordRun(n, m) ==
                 {}, {RunRecorded(n, m.slot, m.epoch)})
 
 (* The other nodes usually learn of this decision from a LeaderRun. *)
-DecideOpenSlots(n) ==
+DecideOpenSlots(n, received) ==
     \E own \in At(node[n].open, NextSlot(node[n])) :
         LET s == node[n]
-            recorders == {v \in Node : RunRecorded(v, own.slot, s.epoch.number) \in network}
+            recorders == {v \in Node : RunRecorded(v, own.slot, s.epoch.number) \in received}
             isHeld == \E r \in RegisterIn(s, own.slot, s.epoch.number) : Favourite(r).id = LeaderId
         IN  /\ IsMajority(recorders, s.epoch.voters)
             /\ Step(n, Learn(s, own.slot, own.value),
@@ -282,33 +291,32 @@ DecideOpenSlots(n) ==
 -----------------------------------------------------------------------------
 (* The slow path: proposer.rs, slot_proposer.rs, recorder.rs *)
 
-(* The proposer enters a step and sends its requests. Phase 0 draws a priority for each recorder,
-   except that the leader's proposal keeps its priority in the first step. *)
-RECURSIVE BeginStep(_, _, _, _)
-BeginStep(n, slot, step, p) ==
-    \E draw \in Draws :
-        LET s == node[n]
-            isRandom == Phase(step) = 0 /\ ~(step = FirstStep /\ p.priority = LeaderPriority)
-            Request(to) ==
-                [type |-> "Record", from |-> s.process, to |-> to, epoch |-> s.epoch.number,
-                 slot |-> slot, step |-> step,
-                 proposal |-> IF isRandom THEN [p EXCEPT !.priority = draw[to]] ELSE p]
-        IN  Step(n, [s EXCEPT !.driven = Put(@, [slot |-> slot, step |-> step, proposal |-> p])],
-                 {Request(to) : to \in s.epoch.voters}, {})
+(* The proposer enters a step and sends its requests. In phase 0, `draw` has a priority for each
+   recorder, except that the leader's proposal keeps its priority in the first step. *)
+RECURSIVE BeginStep(_, _, _, _, _)
+BeginStep(n, slot, step, p, draw) ==
+    LET s == node[n]
+        isRandom == Phase(step) = 0 /\ ~(step = FirstStep /\ p.priority = LeaderPriority)
+        Request(to) ==
+            [type |-> "Record", from |-> s.process, to |-> to, epoch |-> s.epoch.number,
+             slot |-> slot, step |-> step,
+             proposal |-> IF isRandom THEN [p EXCEPT !.priority = draw[to]] ELSE p]
+    IN  Step(n, [s EXCEPT !.driven = Put(@, [slot |-> slot, step |-> step, proposal |-> p])],
+             {Request(to) : to \in s.epoch.voters}, {})
 
 ProposerSlot(s) ==
     LET used == {Len(s.log)} \cup {x.slot : x \in s.driven} \cup {x.slot : x \in s.decisions}
     IN  Min({slot + 1 : slot \in used} \ used)
 
 (* A node starts its slots in order, and each only once in an epoch. If it has a register in the
-   slot, it continues from there instead of competing with its own value. *)
-JoinSlot(n, value) ==
+   slot, it usually continues from there. It competes with its own value if it has no register, or
+   if the register's entry is not in memory. *)
+JoinSlot(n, value, draw) ==
     LET s == node[n]
         slot == ProposerSlot(s)
-        known == RegisterIn(s, slot, s.epoch.number)
-    IN  IF known = {} THEN BeginStep(n, slot, FirstStep, Proposal(0, s.process, value))
-        ELSE \E r \in known :
-            BeginStep(n, slot, r.step, IF r.step = FirstStep THEN r.best ELSE r.first)
+    IN  \/ BeginStep(n, slot, FirstStep, Proposal(0, s.process, value), draw)
+        \/ \E r \in RegisterIn(s, slot, s.epoch.number) :
+            BeginStep(n, slot, r.step, IF r.step = FirstStep THEN r.best ELSE r.first, draw)
 
 (* A recorder reports the first proposal of its step, and the greatest of the step before. *)
 OnRecord(n, m) ==
@@ -324,25 +332,26 @@ OnRecord(n, m) ==
 
 (* The responses to the current step of the driven slot d. A response to an earlier process does
    not count, because that process may have sent another proposal in the same step. *)
-Responses(s, d) ==
-    {m \in network : /\ m.type = "Recorded" /\ m.to = s.process
-                     /\ m.epoch = s.epoch.number /\ m.slot = d.slot /\ m.asked = d.step}
+Responses(s, d, received) ==
+    {m \in received : /\ m.type = "Recorded" /\ m.to = s.process
+                      /\ m.epoch = s.epoch.number /\ m.slot = d.slot /\ m.asked = d.step}
 
 (* A proposer catches up with a recorder that is in a later step. *)
-OnResponse(n, d) ==
-    \E m \in Responses(node[n], d) : m.step > d.step /\ BeginStep(n, d.slot, m.step, m.first)
+OnResponse(n, d, received, draw) ==
+    \E m \in Responses(node[n], d, received) :
+        m.step > d.step /\ BeginStep(n, d.slot, m.step, m.first, draw)
 
 Decide(n, slot, value) == Step(n, Learn(node[n], slot, value), {Decided(node[n], slot, value)}, {})
 
 (* The four phases, each with the responses of a majority. A proposer that decides in phase 2 has
    seen that a majority recorded nothing greater in phase 1, so nothing greater reaches phase 2.
    It has also spread its proposal to a majority in phase 2, so every phase 3 adopts it. *)
-FinishStep(n, d) ==
-    \E quorum \in SUBSET {m \in Responses(node[n], d) : m.step = d.step} :
+FinishStep(n, d, received, draw) ==
+    \E quorum \in SUBSET {m \in Responses(node[n], d, received) : m.step = d.step} :
         LET first == Greatest({m.first : m \in quorum})
             previous == Greatest({m.previous : m \in quorum})
             isFast == d.step = FirstStep /\ \A m \in quorum : m.first.priority = LeaderPriority
-            Continue(p) == BeginStep(n, d.slot, d.step + 1, p)
+            Continue(p) == BeginStep(n, d.slot, d.step + 1, p, draw)
         IN  /\ IsMajority({m.from : m \in quorum}, node[n].epoch.voters)
             /\ CASE Phase(d.step) = 0 -> IF isFast THEN Decide(n, d.slot, first.value)
                                          ELSE Continue(first)
@@ -427,9 +436,9 @@ OnReadQuery(n, m) ==
                           last |-> LastIndex(node[n])]}, {})
 
 (* The read index is the lowest index that the reports of a majority do not exceed. *)
-ApplyReports(n, read) ==
+ApplyReports(n, read, received) ==
     LET s == node[n]
-        reports == {m \in network :
+        reports == {m \in received :
             m.type = "ReadReport" /\ m.id = read.id /\ m.version = s.epoch.version}
         Within(index) == {m.from : m \in {x \in reports : x.last <= index}}
         indexes == {i \in {m.last : m \in reports} : IsMajority(Within(i), s.epoch.voters)}
@@ -459,15 +468,17 @@ LeaderValues(n) ==
 Next ==
     \/ \E c \in Command : AppendCommand(c)
     \/ \E n \in Node :
-        \/ OnPersisted(n) \/ Restart(n) \/ DecideOpenSlots(n)
+        \/ OnPersisted(n) \/ DecideOpenSlots(n, network)
+        \/ \E last \in 0..Len(node[n].log) : Restart(n, last)
         \/ \E value \in LeaderValues(n) : ProposeRun(n, value)
-        \/ \E value \in ProposerValues(n) : JoinSlot(n, value)
-        \/ \E d \in node[n].driven : OnResponse(n, d) \/ FinishStep(n, d)
+        \/ \E value \in ProposerValues(n), draw \in Draws : JoinSlot(n, value, draw)
+        \/ \E d \in node[n].driven, draw \in Draws :
+            OnResponse(n, d, network, draw) \/ FinishStep(n, d, network, draw)
         \/ \E slot \in 1..Len(node[n].log) :
             SendPage(n, slot) \/ OnTrimmed(n, slot) \/ RequestSnapshot(n, slot)
         \/ \E id \in Read : OnRead(n, id)
         \/ \E read \in node[n].reads :
-            NextQuery(n, read) \/ ApplyReports(n, read) \/ TakeReady(n, read)
+            NextQuery(n, read) \/ ApplyReports(n, read, network) \/ TakeReady(n, read)
         \/ \E m \in network :
             \/ OnRecordRun(n, m) \/ OnRecord(n, m) \/ OnDecided(n, m) \/ OnLeaderRun(n, m)
             \/ OnLearned(n, m) \/ OnSnapshotInstalled(n, m) \/ OnReadQuery(n, m)

@@ -31,25 +31,26 @@ MCNext ==
     \* The argument is <<node, slot, value>>.
     \/ \E a \in May("ProposeRun") :
         script' = Rest /\ LeaderSlot(node[a[1]]) = a[2] /\ ProposeRun(a[1], a[3])
-    \/ \E a \in May("JoinSlot") :
-        script' = Rest /\ ProposerSlot(node[a[1]]) = a[2] /\ JoinSlot(a[1], a[3])
+    \/ \E a \in May("JoinSlot"), draw \in Draws :
+        script' = Rest /\ ProposerSlot(node[a[1]]) = a[2] /\ JoinSlot(a[1], a[3], draw)
     \* The argument is <<recorder, proposer, slot>>.
     \/ \E m \in {x \in Sent("Record") : <<x.to, x.from.node, x.slot>> \in May("OnRecord")} :
         script' = Rest /\ OnRecord(m.to, m)
     \* The argument is <<node, slot>>.
     \/ \E a \in May("OnRecordRun") : \E m \in At(Sent("RecordRun"), a[2]) :
         script' = Rest /\ OnRecordRun(a[1], m)
-    \/ \E a \in May("OnResponse") : \E d \in At(node[a[1]].driven, a[2]) :
-        script' = Rest /\ OnResponse(a[1], d)
-    \/ \E a \in May("FinishStep") : \E d \in At(node[a[1]].driven, a[2]) :
-        script' = Rest /\ FinishStep(a[1], d)
+    \/ \E a \in May("OnResponse"), draw \in Draws : \E d \in At(node[a[1]].driven, a[2]) :
+        script' = Rest /\ OnResponse(a[1], d, network, draw)
+    \/ \E a \in May("FinishStep"), draw \in Draws : \E d \in At(node[a[1]].driven, a[2]) :
+        script' = Rest /\ FinishStep(a[1], d, network, draw)
     \/ \E a \in May("SendPage") : script' = Rest /\ SendPage(a[1], a[2])
     \/ \E a \in May("OnTrimmed") : script' = Rest /\ OnTrimmed(a[1], a[2])
     \/ \E a \in May("RequestSnapshot") : script' = Rest /\ RequestSnapshot(a[1], a[2])
     \* The argument is a node.
     \/ \E n \in May("OnPersisted") : script' = Rest /\ OnPersisted(n)
-    \/ \E n \in May("Restart") : script' = Rest /\ Restarts < MaxRestarts /\ Restart(n)
-    \/ \E n \in May("DecideOpenSlots") : script' = Rest /\ DecideOpenSlots(n)
+    \/ \E n \in May("Restart") : \E last \in 0..Len(node[n].log) :
+        script' = Rest /\ Restarts < MaxRestarts /\ Restart(n, last)
+    \/ \E n \in May("DecideOpenSlots") : script' = Rest /\ DecideOpenSlots(n, network)
     \/ \E n \in May("OnDecided") : \E m \in Sent("Decided") : script' = Rest /\ OnDecided(n, m)
     \/ \E n \in May("OnLeaderRun") : \E m \in Sent("LeaderRun") :
         script' = Rest /\ OnLeaderRun(n, m)
@@ -60,7 +61,8 @@ MCNext ==
     \/ \E n \in May("OnReadQuery") : \E m \in Sent("ReadQuery") :
         script' = Rest /\ ~HasReported(n, m) /\ OnReadQuery(n, m)
     \/ \E n \in May("NextQuery") : \E r \in node[n].reads : script' = Rest /\ NextQuery(n, r)
-    \/ \E n \in May("ApplyReports") : \E r \in node[n].reads : script' = Rest /\ ApplyReports(n, r)
+    \/ \E n \in May("ApplyReports") : \E r \in node[n].reads :
+        script' = Rest /\ ApplyReports(n, r, network)
     \/ \E n \in May("TakeReady") : \E r \in node[n].reads : script' = Rest /\ TakeReady(n, r)
 
 -----------------------------------------------------------------------------
