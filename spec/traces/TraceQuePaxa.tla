@@ -177,7 +177,7 @@ TakeWithoutResponse(action, n) ==
       [] action = "ApplyReports" ->
             \E read \in CurrentRead : ApplyReports(n, read, Current.received \cup network)
       [] action = "TakeReady" -> ServeRead(n)
-      [] action = "SendPage" -> SendPage(n, Current.slot)
+      [] action = "SendPage" -> SendPage(n, Current.message.slot) /\ Current.message \in network'
       [] action = "OnTrimmed" -> OnTrimmed(n, Current.slot)
       [] action = "OnSnapshotInstalled" -> InstallSnapshot(n)
 

@@ -11,10 +11,15 @@ node's inputs until the next output, and takes only the actions whose effects th
 The inputs between a node's last output and its crash have no effect, and have no steps.
 """
 
-from collections import defaultdict
+from collections import defaultdict, namedtuple
+from itertools import count
 
 from quepaxa_terms import FIRST_STEP, NO_PROCESS, NO_PROPOSAL, Store, Terms, leader_run, report, request
 from translator import NoAction, Record, Translator, variant
+
+# A proposal that a recorder has been given.
+Given = namedtuple("Given", "epoch slot step proposal")
+Epoch = namedtuple("Epoch", "number version voters")
 
 
 class Node:
@@ -36,8 +41,8 @@ class Node:
         self.requests, self.decided = {}, set()
         # The number of each waiting read, by its context.
         self.reads = {}
-        # The messages that need no second comparison, the last state that was compared, and the trimming steps.
-        self.compared, self.state, self.trims = set(), None, []
+        # The messages that need no second comparison, the last state that was compared, and the steps that compact.
+        self.compared, self.state, self.compactions = set(), Record(leads=False), []
 
 
 class QuePaxa(Translator):
@@ -62,10 +67,9 @@ class QuePaxa(Translator):
 
     def translate(self, lines):
         self.terms = Terms(self.start["nodes"], lines, self.append_command)
-        self.founders = set(lines[0]["membership"]["latest"]["voters"])
         self.nodes, self.read_count = {}, 0
-        # The epoch and the version of the voters after each committed slot.
-        self.epochs = [(1, 0)]
+        # The epoch after each committed slot.
+        self.epochs = [Epoch(1, 0, set(lines[0]["membership"]["latest"]["voters"]))]
         # The specification's queries for each nonce.
         self.queries = {}
         for self.line in lines:
@@ -81,7 +85,7 @@ class QuePaxa(Translator):
     def constants(self):
         nodes = set(range(1, self.start["nodes"] + 1))
         # Only Next uses Command and Draws.
-        return {"Node": nodes, "SlowDisks": nodes, "InitialVoters": self.founders, "Command": set(), "Draws": set(),
+        return {"Node": nodes, "SlowDisks": nodes, "InitialVoters": self.epochs[0].voters, "Command": set(), "Draws": set(),
                 "Read": set(range(1, self.read_count + 1)), "LeaderPriority": self.terms.leader_priority}
 
     def append_command(self, command):
@@ -89,7 +93,11 @@ class QuePaxa(Translator):
 
     @property
     def epoch(self):
-        return self.epochs[self.node.commit][0]
+        return self.epochs[self.node.commit].number
+
+    @property
+    def is_alone(self):
+        return self.epochs[self.node.commit].voters == {self.node.process.node}
 
     # Restarts
 
@@ -114,12 +122,10 @@ class QuePaxa(Translator):
 
     def compact(self, base):
         node = self.node
-        if base > node.commit:
-            self.step("OnSnapshotInstalled", slot=base)
-        elif base > node.base:
-            self.step("OnTrimmed", slot=base)
-            node.trims.append(self.steps[-1])
-        node.base, node.commit = max(node.base, base), max(node.commit, base)
+        if base > node.base:
+            self.step("OnSnapshotInstalled" if base > node.commit else "OnTrimmed", slot=base)
+            node.compactions.append(self.steps[-1])
+            node.base, node.commit = base, max(node.commit, base)
 
     # An output, and the inputs before it
 
@@ -154,8 +160,9 @@ class QuePaxa(Translator):
         for slot in range(len(self.epochs), output["commit"] + 1):
             if slot not in entries:
                 raise NoAction(f"slot {slot} is committed without an entry")
-            value, (epoch, version) = self.terms.value(entries[slot]), self.epochs[-1]
-            self.epochs.append((epoch + (value.leader != NO_PROCESS or bool(value.voters)), version + bool(value.voters)))
+            value, (number, version, voters) = self.terms.value(entries[slot]), self.epochs[-1]
+            is_change, is_claim = bool(value.voters), value.leader != NO_PROCESS
+            self.epochs.append(Epoch(number + is_change + is_claim, version + is_change, value.voters or voters))
         self.sent = [(it, self.terms.messages(n, it["to"], it["message"])) for it in output["messages"]]
         of_type = lambda kind: [m for _, messages in self.sent for m in messages if m.type == kind]
         self.confirmed = {(m.epoch, m.slot) for m in of_type("RunRecorded")}
@@ -179,7 +186,7 @@ class QuePaxa(Translator):
                 self.step("OnRead", read=self.read_count)
             case "Trimmed" | "SnapshotInstalled":
                 if (base := line["base"]["index"]) > self.node.commit:
-                    self.finish_slots(lambda epoch, slot: slot <= base or epoch < self.epochs[base][0])
+                    self.finish_slots(lambda epoch, slot: slot <= base or epoch < self.epochs[base].number)
                 self.compact(base)
             case kind:
                 self.skip(kind)
@@ -195,7 +202,7 @@ class QuePaxa(Translator):
             case "RecordRun":
                 for m in [m for m in messages if m.type == kind and (m.epoch, m.slot) in self.confirmed]:
                     self.confirmed.remove((m.epoch, m.slot))
-                    self.record("OnRecordRun", m, (m.epoch, m.slot, FIRST_STEP, self.terms.leader_proposal(m.value)))
+                    self.record("OnRecordRun", m, Given(m.epoch, m.slot, FIRST_STEP, self.terms.leader_proposal(m.value)))
             case "ReadQuery":
                 for query in self.queries[sender, body["boot"], body["number"]]:
                     if report(query, line["node"], line["state"]["last"]) not in node.compared:
@@ -217,7 +224,7 @@ class QuePaxa(Translator):
         while self.responses and all(key(response) in requests for response in self.responses[0]):
             for response in self.responses.pop(0):
                 m = requests.pop(key(response))
-                given = m.epoch, m.slot, m.step, m.proposal
+                given = Given(m.epoch, m.slot, m.step, m.proposal)
                 # The node's own request may have waited for the log store too.
                 self.record_own(shown_by(response) - {given})
                 self.record("OnRecord", m, given)
@@ -231,9 +238,8 @@ class QuePaxa(Translator):
     def record_own(self, shown):
         """Takes the proposals that no peer has sent from the node's own proposer. The leader's are left out."""
         node = self.node
-        for given in sorted(shown - node.recorded, key=lambda given: (*given[:3], given[3].priority)):
-            epoch, slot, step, proposal = given
-            if (step, proposal.priority) != (FIRST_STEP, self.terms.leader_priority):
+        for given in sorted(shown - node.recorded, key=lambda given: (*given[:3], given.proposal.priority)):
+            if not self.is_fast(given):
                 m = request(node.process, node.process.node, *given)
                 self.send_request(m, is_recorded=True)
                 self.step("OnRecord", message=m)
@@ -249,9 +255,11 @@ class QuePaxa(Translator):
 
     # The leader and the proposer
 
+    def is_fast(self, given):
+        return given.step == FIRST_STEP and given.proposal.priority == self.terms.leader_priority
+
     def propose_through(self, last):
-        fast = [it for it in self.shown - self.node.recorded if (it[2], it[3].priority) == (FIRST_STEP, self.terms.leader_priority)]
-        for given in sorted(fast, key=lambda given: given[1]):
+        for given in sorted(filter(self.is_fast, self.shown - self.node.recorded), key=lambda given: given.slot):
             epoch, slot, _, proposal = given
             if slot <= last and epoch == self.epoch:
                 self.step("ProposeRun", epoch=epoch, slot=slot, value=proposal.value)
@@ -284,16 +292,26 @@ class QuePaxa(Translator):
             self.step("NextStep", slot=m.slot, requests=steps[m.step], received=received, persisted=self.node.persisted)
         steps[m.step].add(m)
         if not is_recorded:
-            self.record_own({shown for shown in self.shown_in(m.epoch, m.slot) if shown[2] <= m.step})
+            self.record_own({shown for shown in self.shown_in(m.epoch, m.slot) if shown.step <= m.step})
             self.offer_own_request(m.epoch, m.slot)
 
     def join_through(self, last):
-        """Joins slots in order. No request shows a slot that all peers have decided, so its step is 0 for now."""
-        for slot in range(self.node.commit + 1, last + 1):
-            if (self.epoch, slot) not in self.node.requests:
-                self.propose_through(slot)
-                self.node.requests[self.epoch, slot] = steps = {0: set()}
-                self.step("JoinSlot", slot=slot, requests=steps[0])
+        """Joins slots in order. No request shows a slot that all peers have decided, so its step is 0 for now.
+
+        A single voter sends no requests at all. It resumes all its registers before it changes any.
+        """
+        node = self.node
+        for slot in count(node.commit + 1):
+            if (self.epoch, slot) in node.requests:
+                continue
+            resumed = max([0, *(it.step for it in node.recorded if self.is_alone and it[:2] == (self.epoch, slot))])
+            if slot > last and not resumed:
+                return
+            self.propose_through(slot)
+            node.requests[self.epoch, slot] = {resumed: (requests := set())}
+            self.step("JoinSlot", slot=slot, requests=requests)
+            if resumed:
+                self.offer_own_request(self.epoch, slot)
 
     def finish_slots(self, is_due):
         """Takes the remaining own requests and announced decisions of some slots of the current epoch."""
@@ -305,6 +323,8 @@ class QuePaxa(Translator):
 
     def decide(self, slot, announced):
         node = self.node
+        if self.is_alone and (announced or not node.state.leads):
+            self.join_through(slot)
         step = max(node.requests.get((self.epoch, slot), [0]))
         received = node.delivered["RunRecorded", slot] | {m for m in node.delivered["Recorded", slot] if m.asked == step}
         self.step("Decide", slot=slot, announced=announced, received=received, persisted=node.persisted)
@@ -317,7 +337,7 @@ class QuePaxa(Translator):
         node = self.node
         if commit <= node.commit:
             return
-        self.finish_slots(lambda epoch, slot: self.epochs[min(slot - 1, commit)][0] > epoch)
+        self.finish_slots(lambda epoch, slot: self.epochs[min(slot - 1, commit)].number > epoch)
         for slot in range(node.commit + 1, commit + 1):
             self.finish_slots(lambda _, due: due == slot)
             ballot = node.store.entries.get(slot, {}).get("ballot", {})
@@ -332,7 +352,12 @@ class QuePaxa(Translator):
             node.commit = slot
 
     def send_page(self, m):
-        self.step("SendPage", slot=m.slot)
+        """If the slot is compacted by now, the engine has read the page before that."""
+        self.step("SendPage", message=m)
+        self.node.compared.add(m)
+        if later := [step for step in self.node.compactions if step[1]["slot"] >= m.slot]:
+            page = self.steps.pop()
+            self.steps.insert(self.steps.index(later[0]), page)
 
     # Reads
 
@@ -341,8 +366,8 @@ class QuePaxa(Translator):
         nonces = {tuple(it["message"]["body"]["ReadQuery"].values()) for it, _ in self.sent if "ReadQuery" in it["message"]["body"]}
         nonces = [(n, *nonce) for nonce in nonces if (n, *nonce) not in self.queries]
         # A single voter asks only itself.
-        if nonces or output["state"]["voters"] == [n]:
-            queries = [Record(type="ReadQuery", id=read, version=self.epochs[node.commit][1]) for read in node.reads.values()]
+        if nonces or self.is_alone:
+            queries = [Record(type="ReadQuery", id=read, version=self.epochs[node.commit].version) for read in node.reads.values()]
             self.queries |= dict.fromkeys(nonces, queries)
             for query in queries:
                 self.step("NextQuery", read=query.id)
@@ -385,7 +410,7 @@ class QuePaxa(Translator):
 def shown_by(register):
     """Returns the epoch, slot, step and proposal of each request that a register or a response shows to be recorded."""
     proposals = [(0, register.first), (0, register.get("best", register.first)), (1, register.previous)]
-    return {(register.epoch, register.slot, register.step - age, it) for age, it in proposals if it != NO_PROPOSAL}
+    return {Given(register.epoch, register.slot, register.step - age, it) for age, it in proposals if it != NO_PROPOSAL}
 
 
 TRANSLATOR = QuePaxa
