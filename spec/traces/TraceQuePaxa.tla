@@ -15,6 +15,9 @@ VARIABLES
 Me == node[Current.node]
 Issued(write, commit, registers) == [write |-> write, commit |-> commit, registers |-> registers]
 
+(* If a step has several outcomes, no later step can tell them apart. *)
+View == position
+
 TraceInit ==
     /\ Init /\ position = 1
     /\ issued = [n \in Node |-> Issued(0, 0, {})]

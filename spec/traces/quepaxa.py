@@ -7,8 +7,6 @@ node's inputs until the next output, and takes only the actions whose effects th
     a proposal in a register that no peer sent  ProposeRun, or OnRecord of the node's own request
     a request of a new step                     JoinSlot, or else FinishStep or OnResponse with the delivered responses
     a decision, or a higher commit index        FinishStep, DecideOpenSlots, OnLeaderRun, OnDecided or OnLearned
-
-The inputs between a node's last output and its crash have no effect, and have no steps.
 """
 
 from collections import defaultdict, namedtuple
@@ -47,6 +45,7 @@ class Node:
 
 class QuePaxa(Translator):
     MODULE = "TraceQuePaxa"
+    VIEW = "View"
     SKIPPED = {
         "Tick": "the specification has no timers",
         "Campaign": "a node may propose its claim at any time",
@@ -63,6 +62,8 @@ class QuePaxa(Translator):
         "Missing": "the recorder has ignored a request, as if it were lost",
         "Lacks": "the receiver has ignored a message, as if it were lost",
         "LearnRequest": "a node may send a page at any time",
+        "refusal in RunRecorded": "it only starts the slow path, which a node may start at any time",
+        "input before a crash": "without an output it has no effect",
     }
 
     def translate(self, lines):
@@ -106,6 +107,8 @@ class QuePaxa(Translator):
         if not old:
             self.nodes[line["node"]] = Node(process, Store(), 0, 0, set())
             return
+        for _ in old.inputs:
+            self.skip("input before a crash")
         while not old.writes[-1][0].is_recovered_by(line):
             if len(old.writes) - 1 == old.persisted:
                 raise NoAction("the recovered log differs from the durable writes")
@@ -210,6 +213,8 @@ class QuePaxa(Translator):
             case "ReadReport":
                 for m in self.reports_of(sender, line["node"], body):
                     node.delivered[kind, m.id].add(m)
+            case "RunRecorded" if body["refused"]:
+                self.skip("refusal in RunRecorded")
             case "RunRecorded" | "Recorded" | "Decided" | "Learned":
                 pass
             case _:
@@ -337,6 +342,9 @@ class QuePaxa(Translator):
         node = self.node
         if commit <= node.commit:
             return
+        if commit >= len(self.epochs):
+            raise NoAction(f"slot {commit} is reported as decided, but no output commits it")
+        # The slots above the end of the epoch come first, because they become void.
         self.finish_slots(lambda epoch, slot: self.epochs[min(slot - 1, commit)].number > epoch)
         for slot in range(node.commit + 1, commit + 1):
             self.finish_slots(lambda _, due: due == slot)
