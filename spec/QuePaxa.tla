@@ -222,9 +222,9 @@ OnPersisted(n) ==
     /\ UNCHANGED <<node, proposed, chosen, readVars>> /\ Send(held[n])
 
 (* recovery.rs: a node crashes, and starts again with the prefix through `last`. The store may lose
-   the commit index, so the prefix may shrink to the last slot that is marked as decided or is in the
-   snapshot. It may also exceed the prefix of the last sync: the state machine stores its applied
-   index, and applies a decided entry as soon as that entry is durable. *)
+   the commit index, so the prefix may shrink to the last slot that is marked as decided or is in
+   the snapshot. It may also exceed the prefix of the last sync: the state machine stores its
+   applied index, and applies a decided entry as soon as that entry is durable. *)
 Restart(n, last) ==
     LET log == SubSeq(node[n].log, 1, last)
         recovered == [NewProcess(Process(n, node[n].process.boot + 1)) EXCEPT

@@ -9,7 +9,7 @@
 EXTENDS QuePaxa, Trace
 
 VARIABLES
-    issued,  \* For each node, its last write, and its commit index and registers at its last output.
+    issued,  \* For each node, its write id, commit index and registers at its last output.
     waiting  \* For each node, its responses, each with the engine's write that makes it durable.
 
 Me == node[Current.node]
@@ -54,7 +54,8 @@ Received(n) ==
 
 (* A priority that the trace never shows was too low to change a register. *)
 Draw ==
-    [to \in Node |-> Max({1} \cup {m.proposal.priority : m \in {x \in Current.requests : x.to = to}})]
+    LET Shown(to) == {m.proposal.priority : m \in {x \in Current.requests : x.to = to}}
+    IN  [to \in Node |-> Max({1} \cup (Shown(to) \ {LeaderPriority}))]
 
 (* Selects the outcome of an action that sends the engine's requests. *)
 SendsRequests ==
@@ -63,8 +64,8 @@ SendsRequests ==
 
 (* If the trace shows no request for a slot, the node continues from its register if it has one. *)
 Join(n) ==
-    LET introduced == {m.proposal.value : m \in {x \in Current.requests : x.proposal.id = Me.process}}
-        value == IF introduced = {} THEN Noop ELSE CHOOSE v \in introduced : TRUE
+    LET own == {m \in Current.requests : m.proposal.id = Me.process}
+        value == IF own = {} THEN Noop ELSE (CHOOSE m \in own : TRUE).proposal.value
     IN  /\ Agree([slot |-> ProposerSlot(Me)], Current)
         /\ \E draw \in {Draw} : JoinSlot(n, value, draw)
         /\ \E d \in At(node'[n].driven, Current.slot) :
@@ -139,7 +140,8 @@ HasSameMessages(n) ==
                Current.messages \ network)
     /\ \A response \in Current.responses :
         LET writes == {w.write : w \in {x \in waiting[n] : x.message = response.message}}
-        IN  /\ Require(writes # {}, "the specification has no such response", <<response, waiting[n]>>)
+        IN  /\ Require(writes # {}, "the specification has no such response",
+                       <<response, waiting[n]>>)
             /\ Require(Min(writes) <= response.write, "the response is sent before it is durable",
                        <<response, Min(writes)>>)
 

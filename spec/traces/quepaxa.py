@@ -1,22 +1,15 @@
 """Chooses the actions of QuePaxa.tla for a run of the QuePaxa engine.
 
-The engine may ignore or defer a request, and a trace does not show its proposer's state. So the translator collects a
-node's inputs until the next output, and takes only the actions whose effects that output shows:
-
-    a response                                  OnRecord, OnRecordRun or OnReadQuery, at the input that has caused it
-    a proposal in a register that no peer sent  ProposeRun, or OnRecord of the node's own request
-    a request of a new step                     JoinSlot, or else FinishStep or OnResponse with the delivered responses
-    a decision, or a higher commit index        FinishStep, DecideOpenSlots, OnLeaderRun, OnDecided or OnLearned
+This module follows the lines, and handles restarts, snapshots, reads and the comparison. quepaxa_slots.py handles the
+actions in single slots, and quepaxa_terms.py the values and messages.
 """
 
 from collections import defaultdict, namedtuple
-from itertools import count
 
-from quepaxa_terms import FIRST_STEP, NO_PROCESS, NO_PROPOSAL, Store, Terms, leader_run, report, request
+from quepaxa_slots import Slots, shown_by
+from quepaxa_terms import NO_PROCESS, Store, Terms, report
 from translator import NoAction, Record, Translator, variant
 
-# A proposal that a recorder has been given.
-Given = namedtuple("Given", "epoch slot step proposal")
 Epoch = namedtuple("Epoch", "number version voters")
 
 
@@ -86,19 +79,12 @@ class QuePaxa(Translator):
     def constants(self):
         nodes = set(range(1, self.start["nodes"] + 1))
         # Only Next uses Command and Draws.
-        return {"Node": nodes, "SlowDisks": nodes, "InitialVoters": self.epochs[0].voters, "Command": set(), "Draws": set(),
-                "Read": set(range(1, self.read_count + 1)), "LeaderPriority": self.terms.leader_priority}
+        return {"Node": nodes, "SlowDisks": nodes, "InitialVoters": self.epochs[0].voters, "Command": set(),
+                "Draws": set(), "Read": set(range(1, self.read_count + 1)), "LeaderPriority": self.terms.leader_priority}
 
     def append_command(self, command):
+        """All commands come first, because an old step may turn out to have proposed the command."""
         self.steps.insert(0, (self.line, {"action": "AppendCommand", "node": self.line["node"], "command": command}))
-
-    @property
-    def epoch(self):
-        return self.epochs[self.node.commit].number
-
-    @property
-    def is_alone(self):
-        return self.epochs[self.node.commit].voters == {self.node.process.node}
 
     # Restarts
 
@@ -109,6 +95,7 @@ class QuePaxa(Translator):
             return
         for _ in old.inputs:
             self.skip("input before a crash")
+        # The crash has lost the writes after the last write whose result was recovered.
         while not old.writes[-1][0].is_recovered_by(line):
             if len(old.writes) - 1 == old.persisted:
                 raise NoAction("the recovered log differs from the durable writes")
@@ -116,12 +103,15 @@ class QuePaxa(Translator):
             self.steps[:] = [step for step in self.steps if step is not lost]
         store, base = old.writes[-1][0], line["base"]["index"]
         self.compact(base)
-        registers = {slot: self.terms.register(it, store.states.get(slot)) for slot, it in store.entries.items() if slot > base}
+        registers = {slot: self.register(store, slot) for slot in store.entries if slot > base}
         commit = max(line["commit"], line["applied"]["index"], *(slot for slot, it in registers.items() if not it))
         registers = {register for slot, register in registers.items() if slot > commit}
         self.step("Restart", commit=commit, registers=registers)
         self.nodes[line["node"]] = Node(process, store, commit, base, old.reported)
         self.nodes[line["node"]].recorded = {shown for register in registers for shown in shown_by(register)}
+
+    def register(self, store, slot):
+        return self.terms.register(store.entries[slot], store.states.get(slot))
 
     def compact(self, base):
         node = self.node
@@ -137,50 +127,44 @@ class QuePaxa(Translator):
         for line in node.inputs:
             if line["kind"] == "Append":
                 self.terms.append(line["payload"])
-        changed = self.read_output(output)
+        node.store, changed = node.store.after(output["write"]) if output["write"] else (node.store, set())
+        self.extend_epochs(output["commit"])
+        registers = {self.register(node.store, slot) for slot in changed & node.store.entries.keys()} - {None}
+        sent = [self.terms.messages(output["node"], it["to"], it["message"]) for it in output["messages"]]
+        self.slots = slots = Slots(self, registers, sent)
         for self.line in node.inputs:
             self.replay_input(self.line)
-            self.advance(self.line["state"]["commit"])
+            slots.advance(self.line["state"]["commit"])
         self.line, node.inputs = output, []
-        for outgoing, messages in self.sent:
-            self.advance(outgoing["message"]["progress"]["decided_through"])
-            self.replay_messages(messages)
-        self.advance(output["commit"])
-        self.finish_slots(lambda epoch, slot: True)
-        self.propose_through(output["state"]["last"])
+        # The messages are in the order of their creation, and each has the prefix of that moment.
+        for outgoing, messages in zip(output["messages"], sent):
+            slots.advance(outgoing["message"]["progress"]["decided_through"])
+            for m in messages:
+                self.replay_sending(m)
+        slots.advance(output["commit"])
+        slots.finish_slots(lambda epoch, slot: True)
+        slots.propose_through(output["state"]["last"])
         self.run_reads(output)
         if output["write"]:
             self.step("OnPersisted")
             node.writes.append((node.store, self.steps[-1]))
-        self.compare(output, changed, has_steps=len(self.steps) > first_step)
+        self.compare(output, changed, registers, has_steps=len(self.steps) > first_step)
 
-    def read_output(self, output):
-        """Notes what the output shows of the steps before it. Returns the slots that its write changes."""
-        node, n = self.node, output["node"]
-        node.store, changed = node.store.after(output["write"]) if output["write"] else (node.store, set())
-        entries, states = node.store.entries, node.store.states
-        self.registers = {self.terms.register(entries[slot], states.get(slot)) for slot in changed & entries.keys()} - {None}
-        for slot in range(len(self.epochs), output["commit"] + 1):
-            if slot not in entries:
+    def extend_epochs(self, commit):
+        for slot in range(len(self.epochs), commit + 1):
+            if slot not in self.node.store.entries:
                 raise NoAction(f"slot {slot} is committed without an entry")
-            value, (number, version, voters) = self.terms.value(entries[slot]), self.epochs[-1]
+            value, (number, version, voters) = self.terms.value(self.node.store.entries[slot]), self.epochs[-1]
             is_change, is_claim = bool(value.voters), value.leader != NO_PROCESS
             self.epochs.append(Epoch(number + is_change + is_claim, version + is_change, value.voters or voters))
-        self.sent = [(it, self.terms.messages(n, it["to"], it["message"])) for it in output["messages"]]
-        of_type = lambda kind: [m for _, messages in self.sent for m in messages if m.type == kind]
-        self.confirmed = {(m.epoch, m.slot) for m in of_type("RunRecorded")}
-        self.announced = {(m.epoch, m.slot): m for m in of_type("Decided")}
-        self.responses = [messages for _, messages in self.sent if messages and messages[0].type == "Recorded"]
-        self.shown = {shown for register in self.registers for shown in shown_by(register)}
-        self.learned, self.reports, self.proposed = set(), set(), set()
-        return changed
 
     def replay_input(self, line):
         match line["kind"]:
             case "Message":
                 self.on_message(line)
             case "EntriesRead":
-                self.respond({m for (kind, _), messages in self.node.delivered.items() if kind == "Record" for m in messages})
+                # The recorder may have deferred any earlier request.
+                self.slots.respond({m for (kind, _), it in self.node.delivered.items() if kind == "Record" for m in it})
             case "Persisted":
                 self.node.persisted = max(self.node.persisted, line["write"])
             case "ReadIndex":
@@ -189,7 +173,7 @@ class QuePaxa(Translator):
                 self.step("OnRead", read=self.read_count)
             case "Trimmed" | "SnapshotInstalled":
                 if (base := line["base"]["index"]) > self.node.commit:
-                    self.finish_slots(lambda epoch, slot: slot <= base or epoch < self.epochs[base].number)
+                    self.slots.finish_slots(lambda epoch, slot: slot <= base or epoch < self.epochs[base].number)
                 self.compact(base)
             case kind:
                 self.skip(kind)
@@ -201,11 +185,10 @@ class QuePaxa(Translator):
             node.delivered[m.type, m.slot].add(m)
         match kind:
             case "Record":
-                self.respond({m for m in messages if m.type == kind})
+                self.slots.respond({m for m in messages if m.type == kind})
             case "RecordRun":
-                for m in [m for m in messages if m.type == kind and (m.epoch, m.slot) in self.confirmed]:
-                    self.confirmed.remove((m.epoch, m.slot))
-                    self.record("OnRecordRun", m, Given(m.epoch, m.slot, FIRST_STEP, self.terms.leader_proposal(m.value)))
+                for m in [m for m in messages if m.type == kind]:
+                    self.slots.confirm(m)
             case "ReadQuery":
                 for query in self.queries[sender, body["boot"], body["number"]]:
                     if report(query, line["node"], line["state"]["last"]) not in node.compared:
@@ -220,144 +203,13 @@ class QuePaxa(Translator):
             case _:
                 self.skip(kind)
 
-    # The recorder
-
-    def respond(self, requests):
-        """Records the requests that the next responses in the output belong to."""
-        requests = {(m["from"], m.epoch, m.slot, m.step): m for m in requests}
-        key = lambda response: (response.to, response.epoch, response.slot, response.asked)
-        while self.responses and all(key(response) in requests for response in self.responses[0]):
-            for response in self.responses.pop(0):
-                m = requests.pop(key(response))
-                given = Given(m.epoch, m.slot, m.step, m.proposal)
-                # The node's own request may have waited for the log store too.
-                self.record_own(shown_by(response) - {given})
-                self.record("OnRecord", m, given)
-
-    def record(self, action, m, given):
-        self.step(action, message=m)
-        if given not in self.node.recorded:
-            self.node.recorded.add(given)
-            self.offer_own_request(m.epoch, m.slot)
-
-    def record_own(self, shown):
-        """Takes the proposals that no peer has sent from the node's own proposer. The leader's are left out."""
-        node = self.node
-        for given in sorted(shown - node.recorded, key=lambda given: (*given[:3], given.proposal.priority)):
-            if not self.is_fast(given):
-                m = request(node.process, node.process.node, *given)
-                self.send_request(m, is_recorded=True)
-                self.step("OnRecord", message=m)
-                node.recorded.add(given)
-
-    def offer_own_request(self, epoch, slot):
-        steps = self.node.requests.get((epoch, slot))
-        if steps and epoch == self.epoch and not any(m.to == m["from"].node for m in steps[max(steps)]):
-            self.step("OnOwnRequest", slot=slot, step=max(steps))
-
-    def shown_in(self, epoch, slot):
-        return {shown for shown in self.shown if shown[:2] == (epoch, slot)}
-
-    # The leader and the proposer
-
-    def is_fast(self, given):
-        return given.step == FIRST_STEP and given.proposal.priority == self.terms.leader_priority
-
-    def propose_through(self, last):
-        for given in sorted(filter(self.is_fast, self.shown - self.node.recorded), key=lambda given: given.slot):
-            epoch, slot, _, proposal = given
-            if slot <= last and epoch == self.epoch:
-                self.step("ProposeRun", epoch=epoch, slot=slot, value=proposal.value)
-                self.proposed.add(Record(type="RecordRun", epoch=epoch, slot=slot, value=proposal.value))
-                self.node.recorded.add(given)
-
-    def replay_messages(self, messages):
-        for m in messages:
-            if m.type == "Record":
-                self.send_request(m)
-            elif m.type == "Decided" and (m.epoch, m.slot) in self.announced:
-                self.finish_slots(lambda epoch, slot: (epoch, slot) == (m.epoch, m.slot))
-            elif m.type == "Learned" and m not in self.node.compared:
-                self.send_page(m)
-
-    def send_request(self, m, is_recorded=False):
-        """Adds a request to the step that sends it. That step may be old, since the engine can delay a request."""
-        self.join_through(m.slot if m.epoch == self.epoch else 0)
-        steps = self.node.requests.get((m.epoch, m.slot))
-        if steps is None:
-            raise NoAction(f"a request in a slot that is closed: {m}")
-        if m.step in steps:
-            steps[m.step].add(m)
-            return
-        if 0 in steps:
-            steps[m.step] = steps.pop(0)
-        else:
-            received = {it for it in self.node.delivered["Recorded", m.slot] if it.asked == max(steps)}
-            steps[m.step] = set()
-            self.step("NextStep", slot=m.slot, requests=steps[m.step], received=received, persisted=self.node.persisted)
-        steps[m.step].add(m)
-        if not is_recorded:
-            self.record_own({shown for shown in self.shown_in(m.epoch, m.slot) if shown.step <= m.step})
-            self.offer_own_request(m.epoch, m.slot)
-
-    def join_through(self, last):
-        """Joins slots in order. No request shows a slot that all peers have decided, so its step is 0 for now.
-
-        A single voter sends no requests at all. It resumes all its registers before it changes any.
-        """
-        node = self.node
-        for slot in count(node.commit + 1):
-            if (self.epoch, slot) in node.requests:
-                continue
-            resumed = max([0, *(it.step for it in node.recorded if self.is_alone and it[:2] == (self.epoch, slot))])
-            if slot > last and not resumed:
-                return
-            self.propose_through(slot)
-            node.requests[self.epoch, slot] = {resumed: (requests := set())}
-            self.step("JoinSlot", slot=slot, requests=requests)
-            if resumed:
-                self.offer_own_request(self.epoch, slot)
-
-    def finish_slots(self, is_due):
-        """Takes the remaining own requests and announced decisions of some slots of the current epoch."""
-        for key in sorted({shown[:2] for shown in self.shown} | self.announced.keys()):
-            if key[0] == self.epoch and key[1] > self.node.commit and is_due(*key):
-                self.record_own(self.shown_in(*key))
-                if key in self.announced:
-                    self.decide(key[1], {self.announced.pop(key)})
-
-    def decide(self, slot, announced):
-        node = self.node
-        if self.is_alone and (announced or not node.state.leads):
-            self.join_through(slot)
-        step = max(node.requests.get((self.epoch, slot), [0]))
-        received = node.delivered["RunRecorded", slot] | {m for m in node.delivered["Recorded", slot] if m.asked == step}
-        self.step("Decide", slot=slot, announced=announced, received=received, persisted=node.persisted)
-        node.decided.add((self.epoch, slot))
-
-    # The learner
-
-    def advance(self, commit):
-        """Extends the prefix slot by slot, each time from a source that has the slot."""
-        node = self.node
-        if commit <= node.commit:
-            return
-        if commit >= len(self.epochs):
-            raise NoAction(f"slot {commit} is reported as decided, but no output commits it")
-        # The slots above the end of the epoch come first, because they become void.
-        self.finish_slots(lambda epoch, slot: self.epochs[min(slot - 1, commit)].number > epoch)
-        for slot in range(node.commit + 1, commit + 1):
-            self.finish_slots(lambda _, due: due == slot)
-            ballot = node.store.entries.get(slot, {}).get("ballot", {})
-            runs = node.delivered["LeaderRun", slot] & {leader_run(self.epoch, slot)} if ballot.get("node") else ()
-            decisions = [m for m in node.delivered["Decided", slot] if m.epoch == self.epoch]
-            sources = [*runs, *decisions, *node.delivered["Learned", slot]]
-            if (self.epoch, slot) not in node.decided:
-                self.step(f"On{sources[0].type}", message=sources[0]) if sources else self.decide(slot, set())
-            if ballot.get("node"):
-                self.reports.add(leader_run(ballot["round"], slot))
-            self.learned.add(slot)
-            node.commit = slot
+    def replay_sending(self, m):
+        if m.type == "Record":
+            self.slots.send_request(m)
+        elif m.type == "Decided" and (m.epoch, m.slot) in self.slots.announced:
+            self.slots.finish_slots(lambda epoch, slot: (epoch, slot) == (m.epoch, m.slot))
+        elif m.type == "Learned" and m not in self.node.compared:
+            self.send_page(m)
 
     def send_page(self, m):
         """If the slot is compacted by now, the engine has read the page before that."""
@@ -371,11 +223,12 @@ class QuePaxa(Translator):
 
     def run_reads(self, output):
         node, n = self.node, output["node"]
-        nonces = {tuple(it["message"]["body"]["ReadQuery"].values()) for it, _ in self.sent if "ReadQuery" in it["message"]["body"]}
-        nonces = [(n, *nonce) for nonce in nonces if (n, *nonce) not in self.queries]
-        # A single voter asks only itself.
-        if nonces or self.is_alone:
-            queries = [Record(type="ReadQuery", id=read, version=self.epochs[node.commit].version) for read in node.reads.values()]
+        bodies = [variant(it["message"]["body"]) for it in output["messages"]]
+        nonces = {(n, body["boot"], body["number"]) for kind, body in bodies if kind == "ReadQuery"} - self.queries.keys()
+        # A new round is a query for each waiting read. A single voter asks only itself.
+        if nonces or self.slots.is_alone:
+            version = self.epochs[node.commit].version
+            queries = [Record(type="ReadQuery", id=read, version=version) for read in node.reads.values()]
             self.queries |= dict.fromkeys(nonces, queries)
             for query in queries:
                 self.step("NextQuery", read=query.id)
@@ -391,10 +244,11 @@ class QuePaxa(Translator):
 
     # The comparison
 
-    def compare(self, output, changed, has_steps):
+    def compare(self, output, changed, registers, has_steps):
+        """A request was compared in its own step. Any other message but a response is compared only once."""
         node, n, state = self.node, output["node"], output["state"]
-        messages, responses = set(self.reports) | self.proposed, set()
-        for outgoing, _ in self.sent:
+        messages, responses = self.slots.reports | self.slots.proposed, set()
+        for outgoing in output["messages"]:
             kind, body = variant(outgoing["message"]["body"])
             messages.update(self.reports_of(n, outgoing["to"], body) if kind == "ReadReport" else ())
             for m in self.terms.all_messages(n, outgoing["to"], outgoing["message"]):
@@ -404,21 +258,15 @@ class QuePaxa(Translator):
                     messages.add(m)
         messages -= node.compared
         node.compared |= messages
-        node.reported |= self.reports
+        node.reported |= self.slots.reports
         state = Record(commit=output["commit"], base=state["base"], last=state["last"], voters=frozenset(state["voters"]),
                        known=state["ballot"]["round"], leads=state["role"] == "Leader")
         if has_steps or messages or responses or state != node.state:
-            slots = ({slot for slot in changed if slot > node.base} | self.learned) & node.store.entries.keys()
+            slots = ({slot for slot in changed if slot > node.base} | self.slots.learned) & node.store.entries.keys()
             entries = {Record(slot=slot, value=self.terms.value(node.store.entries[slot])) for slot in slots}
-            self.step("Output", state=state, write=len(node.writes) - 1, replaced=changed, registers=self.registers, entries=entries,
-                      messages=messages, responses=responses)
+            self.step("Output", state=state, write=len(node.writes) - 1, replaced=changed, registers=registers,
+                      entries=entries, messages=messages, responses=responses)
         node.state = state
-
-
-def shown_by(register):
-    """Returns the epoch, slot, step and proposal of each request that a register or a response shows to be recorded."""
-    proposals = [(0, register.first), (0, register.get("best", register.first)), (1, register.previous)]
-    return {Given(register.epoch, register.slot, register.step - age, it) for age, it in proposals if it != NO_PROPOSAL}
 
 
 TRANSLATOR = QuePaxa

@@ -55,8 +55,9 @@ class Terms:
         return self.processes[node, boot]
 
     def append(self, payload):
-        if command := variant(payload)[0] == "Command" and payload["Command"]:
-            self.data[str(command["id"])] = command["data"]
+        kind, fields = variant(payload)
+        if kind == "Command":
+            self.data[str(fields["id"])] = fields["data"]
 
     def value(self, value, omitted=()):
         """Translates a `Value` or an `Entry`. Copies of a command with different timestamps are different commands."""
@@ -113,9 +114,11 @@ class Terms:
         stored = stored or fast
         if is_leaders != (stored["favourite"] == "Leader"):
             raise NoAction(f"the ballot of entry {slot} contradicts its register")
-        values = {self.id(name): self.value(value) for name, value in [*stored.get("other_values", []), (stored["favourite"], entry)]}
+        values = {self.id(name): self.value(value) for name, value in stored.get("other_values", [])}
+        values[self.id(stored["favourite"])] = self.value(entry)
         proposal = lambda rank: self.proposal(epoch, slot, rank, rank and values[self.id(rank["id"])])
-        first, best, previous = map(proposal, [stored["first"], stored.get("better") or stored["first"], stored.get("previous")])
+        first, previous = proposal(stored["first"]), proposal(stored.get("previous"))
+        best = proposal(stored.get("better") or stored["first"])
         return Record(slot=slot, epoch=epoch, step=stored["step"], first=first, best=best, previous=previous)
 
     def messages(self, sender, receiver, message):
@@ -131,9 +134,9 @@ class Terms:
                 slots = [slot for first, last in body["recorded"] for slot in range(first, last + 1)]
                 return [Record(origin, type=kind, epoch=body["epoch"]["round"], slot=slot) for slot in slots]
             case "Record":
-                process = self.processes[sender, message["boot"]]
+                ends = self.processes[sender, message["boot"]], receiver
                 proposal = lambda slot, it: self.proposal(epoch, slot, it["rank"], carried(it["value"]))
-                return [request(process, receiver, epoch, slot, it["step"], proposal(slot, it)) for slot, it in items_of(body)]
+                return [request(*ends, epoch, slot, it["step"], proposal(slot, it)) for slot, it in items_of(body)]
             case "Recorded":
                 to, epoch = self.processes[receiver, body["proposer_boot"]], body["epoch"]["round"]
                 return [
@@ -142,8 +145,9 @@ class Terms:
                     for slot, it in items_of(body["slots"])
                 ]
             case "Decided":
-                epoch, decisions = body[0]["round"], items_of(body[1])
-                return [Record(type=kind, epoch=epoch, slot=slot, value=self.value_named(epoch, slot, it)) for slot, it in decisions]
+                epoch = body[0]["round"]
+                values = {slot: self.value_named(epoch, slot, it) for slot, it in items_of(body[1])}
+                return [Record(type=kind, epoch=epoch, slot=slot, value=value) for slot, value in values.items()]
             case "Learned":
                 match variant(body["page"]):
                     case "Entries", entries:
