@@ -129,7 +129,7 @@ Act(a, n, step) ==
 \* All ways to take a step lead to the same state.
 TraceView == position
 
-TraceInit == Init /\ position = 1 /\ writeIds = [n \in Node |-> <<>>]
+TraceInit == Init /\ Begin /\ writeIds = [n \in Node |-> <<>>]
 
 TraceNext ==
     /\ HasStep

@@ -16,10 +16,10 @@ Me == node[Current.node]
 Issued(write, commit, registers) == [write |-> write, commit |-> commit, registers |-> registers]
 
 (* If a step has several outcomes, no later step can tell them apart. *)
-View == position
+TraceView == position
 
 TraceInit ==
-    /\ Init /\ position = 1
+    /\ Init /\ Begin
     /\ issued = [n \in Node |-> Issued(0, 0, {})]
     /\ waiting = [n \in Node |-> {}]
 

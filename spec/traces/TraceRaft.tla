@@ -13,7 +13,7 @@ VARIABLES
 TraceView == <<position, writeIds, early>>
 
 TraceInit ==
-    /\ Init /\ position = 1
+    /\ Init /\ Begin
     /\ lastWrite = [n \in Node |-> 0]
     /\ writeIds = [n \in Node |-> <<>>]
     /\ early = [n \in Node |-> {}]
@@ -25,7 +25,6 @@ Track(n, ids, next) ==
 
 Continue(n) == Track(n, writeIds[n], lastWrite[n] + 1)
 Stutter == UNCHANGED <<node, network, reads, proposed, chosen>>
-Stay == UNCHANGED position
 -----------------------------------------------------------------------------
 (* Steps that take at most one action *)
 

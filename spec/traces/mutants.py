@@ -8,58 +8,71 @@ import sys
 import tomllib
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
+from functools import cache
+from itertools import islice
 
-from verdict import HERE, CheckerError, Verdict, validate
+from checker import HERE, CheckerError, Outcome, validate
 
 CATALOGUE = HERE.parent.parent / "testing/mutants/catalogue"
+# The most traces of one mutant that are checked. Only a trace that differs from the correct engine's counts.
+CHECKS_MAX = 12
+
+
+@cache
+def hash_of_correct(run):
+    return hash(run.execute())
 
 
 @dataclass
 class Search:
     engine: str
     mutant: str
+    # How the simulator finds the mutant, according to the catalogue.
+    found_by: str
     why_missed: str | None
-    seeds_tried: int = 0
     # The first trace that is rejected, and the first run that the simulator's own checks end.
-    rejection: Verdict | None = None
-    failure: Verdict | None = None
+    rejection: Outcome | None = None
+    failure: Outcome | None = None
 
     def run(self, runs):
-        for run in runs:
-            self.seeds_tried += 1
+        changed = (run for run in runs if hash(replace(run, mutant=self.mutant).execute()) != hash_of_correct(run))
+        for run in islice(changed, CHECKS_MAX):
             try:
-                verdict = validate(replace(run, mutant=self.mutant))
+                outcome = validate(replace(run, mutant=self.mutant))
             except CheckerError as error:
                 print(f"{self.mutant}, {run}: {error}", file=sys.stderr)
                 continue
-            if verdict.failure and not self.failure:
-                self.failure = verdict
-            if verdict.rejected:
+            if outcome.failure and not self.failure:
+                self.failure = outcome
+            if outcome.rejected:
                 # A trace that is also rejected without the mutant shows nothing.
-                if validate(replace(run, lines=verdict.rejected["line"])).rejected:
+                if validate(replace(run, lines=outcome.rejected["line"])).rejected:
                     raise CheckerError(f"{run} is rejected without any mutant; correct that first")
-                self.rejection = verdict
+                self.rejection = outcome
                 break
         return self
 
     def row(self):
-        traces = simulator = "no"
-        if verdict := self.rejection:
-            traces = f"seed {verdict.run.seed}, line {verdict.rejected['line']}"
-        if verdict := self.failure:
-            simulator = f"seed {verdict.run.seed}, line {verdict.lines}"
+        traces, simulator = "no", "not yet" if self.rejection else "no"
+        if outcome := self.rejection:
+            traces = f"seed {outcome.run.seed}, line {outcome.rejected['line']}"
+        if outcome := self.failure:
+            simulator = f"seed {outcome.run.seed}, line {outcome.lines}"
         remark = self.rejection.reasons[0].split(":")[0].split(";")[0] if self.rejection else self.why_missed
-        return f"| {self.engine} | `{self.mutant}` | {traces} | {simulator} | {remark or 'NOT REJECTED'} |"
+        found_by = "random runs" if self.found_by == "seeds" else "a written test"
+        return f"| {self.engine} | `{self.mutant}` | {traces} | {simulator} | {found_by} | {remark or 'NOT REJECTED'} |"
 
 
 def searches_of(engine):
     """Returns a search for each safety mutant of the engine."""
     catalogue = [mutant for file in sorted(CATALOGUE.glob("*.toml")) for mutant in tomllib.loads(file.read_text())["mutant"]]
-    names = [mutant["name"] for mutant in catalogue if {engine, f"{engine}-rules"} & mutant["found_by"].keys()]
+    keys = f"{engine}-rules", engine
+    names = {mutant["name"]: mutant["found_by"][key] for mutant in catalogue for key in keys if key in mutant["found_by"]}
     listed = tomllib.loads((HERE / f"{engine}.toml").read_text())
     if unknown := (listed["not_safety"].keys() | listed["missed"].keys()) - set(names):
         sys.exit(f"{engine}.toml: the catalogue has no mutant {', '.join(sorted(unknown))} for this engine; remove it")
-    return [Search(engine, name, listed["missed"].get(name)) for name in names if name not in listed["not_safety"]]
+    safety = [name for name in names if name not in listed["not_safety"]]
+    return [Search(engine, name, names[name], listed["missed"].get(name)) for name in safety]
 
 
 def check(runs, options):
@@ -68,7 +81,8 @@ def check(runs, options):
     if unknown := set(options.mutants) - {search.mutant for search in searches}:
         sys.exit(f"no safety mutant of these engines is named {', '.join(sorted(unknown))}; see {CATALOGUE}")
     searches = [search for search in searches if search.mutant in options.mutants or not options.mutants]
-    print("| engine | mutant | rejected at | the simulator's checks, in the same runs | reason |\n" + "| --- " * 5 + "|")
+    print("| engine | mutant | rejected at | the simulator's checks in these runs | `make mutants` needs | reason |")
+    print("| --- " * 6 + "|")
     with ThreadPoolExecutor(options.jobs) as pool:
         for search in pool.map(lambda search: search.run(runs[search.engine]), searches):
             print(search.row(), flush=True)

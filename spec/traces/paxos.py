@@ -38,7 +38,6 @@ class Node:
 
 class MultiPaxos(Translator):
     MODULE = "TraceMultiPaxos"
-    VIEW = "TraceView"
     SKIPPED = {
         "Tick": "timers only decide when an action is taken",
         "Campaign": "an operator only decides when an action is taken",

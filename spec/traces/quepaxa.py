@@ -38,7 +38,6 @@ class Node:
 
 class QuePaxa(Translator):
     MODULE = "TraceQuePaxa"
-    VIEW = "View"
     SKIPPED = {
         "Tick": "the specification has no timers",
         "Campaign": "a node may propose its claim at any time",

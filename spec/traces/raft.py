@@ -43,7 +43,6 @@ class Process:
 
 class RaftTranslator(Translator):
     MODULE = "TraceRaft"
-    VIEW = "TraceView"
     # Any of these lines may still lead to a campaign, a victory or a resignation; see `follow_role`.
     SKIPPED = {
         "Tick": "the specification has no clock",

@@ -66,10 +66,8 @@ def snake_case(name):
 class Translator:
     """Calls `on_KIND(line)` for each line, such as `on_snapshot_installed`. That method adds steps, or skips the line."""
 
-    # The trace module, which defines TraceInit and TraceNext.
+    # The trace module, which defines TraceInit, TraceNext and TraceView.
     MODULE = None
-    # An expression of that module that changes in each step. The checker then hashes it instead of the whole state.
-    VIEW = None
     # The default length of a trace. It must reach well into the faults, which last from the second to the seventh second.
     LINES = 6000
     # Each kind of line or message that has no action, and why.

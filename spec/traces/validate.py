@@ -13,7 +13,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import mutants
-from verdict import HERE, PROFILES, CheckerError, Run, translator_of, validate
+from checker import HERE, PROFILES, CheckerError, Run, translator_of, validate
 from check import checker_name, install_checker
 
 ENGINES = ["raft", "paxos", "quepaxa"]
@@ -55,38 +55,38 @@ def runs_of(engine, options):
     return [Run(options.program, engine, seed, profile(seed), lines, options.load) for seed in options.seeds]
 
 
-def describe_rejection(verdict):
+def describe_rejection(outcome):
     """Names the line and what differs, and draws the messages before it."""
-    run, line = verdict.run, verdict.rejected
+    run, line = outcome.run, outcome.rejected
     page = TARGET / f"traces/{run.engine}-{run.profile}-{run.seed}.html"
     page.parent.mkdir(parents=True, exist_ok=True)
     replace(run, lines=line["line"]).execute(f"--page={page}")
-    details = [*verdict.reasons, f"the line: {json.dumps(line)}", f"the diagram: {page.as_uri()}"]
+    details = [*outcome.reasons, f"the line: {json.dumps(line)}", f"the diagram: {page.as_uri()}"]
     heading = f"REJECTED {run} at line {line['line']}, {line['kind']} of node {line['node']}"
     return "\n  ".join([heading, *(detail[:2000] for detail in details)])
 
 
 def try_run(run, keep):
-    """Returns the verdict if the trace is accepted, and the report on the run."""
+    """Returns the outcome if the trace is accepted, and the report on the run."""
     try:
-        verdict = validate(run, keep)
+        outcome = validate(run, keep)
     except CheckerError as error:
         return None, f"FAILED {run}: {error}"
-    if verdict.rejected:
-        return None, describe_rejection(verdict)
-    failure = f"; the simulator has ended the run: {verdict.failure[:200]}" if verdict.failure else ""
-    return verdict, f"ok     {run}: {verdict.lines:,} lines, {verdict.actions.total():,} steps{failure}"
+    if outcome.rejected:
+        return None, describe_rejection(outcome)
+    failure = f"; the simulator has ended the run: {outcome.failure[:200]}" if outcome.failure else ""
+    return outcome, f"ok     {run}: {outcome.lines:,} lines, {outcome.actions.total():,} steps{failure}"
 
 
 def check_engine(engine, options):
     """Returns whether all traces are accepted."""
     accepted, start = [], time.monotonic()
     with ThreadPoolExecutor(options.jobs) as pool:
-        for verdict, report in pool.map(lambda run: try_run(run, options.keep), runs_of(engine, options)):
-            accepted += [verdict] if verdict else []
+        for outcome, report in pool.map(lambda run: try_run(run, options.keep), runs_of(engine, options)):
+            accepted += [outcome] if outcome else []
             print(report, flush=True)
     for name in "actions", "skipped":
-        total = sum((getattr(verdict, name) for verdict in accepted), Counter())
+        total = sum((getattr(outcome, name) for outcome in accepted), Counter())
         print(f"{engine}, {name}: {', '.join(f'{kind} {count:,}' for kind, count in sorted(total.items()))}")
     seconds = time.monotonic() - start
     print(f"{engine}: {len(accepted)} of {len(options.seeds)} traces accepted in {seconds:.0f} s by {checker_name()}")

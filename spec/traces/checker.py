@@ -1,4 +1,4 @@
-"""Runs one seed, translates its trace, and asks the model checker for its verdict."""
+"""Runs one seed, translates its trace, and asks the model checker whether it accepts it."""
 
 import importlib
 import json
@@ -18,7 +18,7 @@ HERE = Path(__file__).resolve().parent
 sys.path.append(str(HERE.parent))
 from check import CHECKER, TlaChecker
 
-# Seeds take these profiles in turn. All but `partition` and `stall` can crash nodes.
+# Seeds take these profiles in turn.
 PROFILES = ["members", "swarm", "partition", "quorum", "disk", "members", "lease", "swarm", "stall", "clock"]
 # A trace is one long path. TLC has checked it before its optimising compiler would pay off.
 FLAGS = ["--max-depth", "5000000"] if CHECKER is TlaChecker else ["-workers", "1", "-fpmem", "0.05", "-checkpoint", "0"]
@@ -29,7 +29,7 @@ WARNING = r"^ *warning\b(?!: Please run the Java VM|: these definitions look lik
 
 
 class CheckerError(Exception):
-    """The checker has stopped without a verdict."""
+    """The checker has stopped without accepting or rejecting the trace."""
 
 
 @dataclass(frozen=True)
@@ -48,16 +48,17 @@ class Run:
         return f"{self.engine}, seed {self.seed} ({self.profile})"
 
     def execute(self, *more):
+        """Returns the lines of the trace, as text."""
         arguments = [f"--{name}={getattr(self, name)}" for name in ("engine", "seed", "profile", "lines", "load")]
         environment = {**os.environ, "MUTANT": self.mutant or ""}
         process = subprocess.run([self.program, *arguments, *more], env=environment, capture_output=True, text=True)
         if process.returncode:
             raise CheckerError(f"{self.program.name} has failed: {process.stderr}")
-        return [json.loads(line) for line in process.stdout.splitlines()]
+        return process.stdout
 
 
 @dataclass
-class Verdict:
+class Outcome:
     run: Run
     # The number of lines of the trace, and the failure with which the simulator's own checks have ended it.
     lines: int
@@ -74,8 +75,8 @@ def translator_of(engine):
 
 
 def validate(run, keep=None):
-    """Returns the verdict on a run. The checker's files stay in the directory `keep`, if there is one."""
-    start, *lines, end = run.execute()
+    """Returns the outcome of a run. The checker's files stay in the directory `keep`, if there is one."""
+    start, *lines, end = map(json.loads, run.execute().splitlines())
     translator = translator_of(run.engine)(start)
     untranslated = None
     try:
@@ -88,7 +89,7 @@ def validate(run, keep=None):
             shutil.copytree(name, keep, dirs_exist_ok=True)
     actions = Counter(step["action"] for _, step in translator.steps)
     rejection = find_rejection(output, translator.steps) or untranslated or ()
-    return Verdict(run, len(lines), end["failure"], actions, translator.skipped, *rejection)
+    return Outcome(run, len(lines), end["failure"], actions, translator.skipped, *rejection)
 
 
 def check(translator, directory):
@@ -96,12 +97,11 @@ def check(translator, directory):
     for file in *HERE.glob("*.tla"), *HERE.parent.glob("*.tla"):
         shutil.copy(file, directory)
     names = {}
-    steps = ",\n".join(tla(step, names) for _, step in translator.steps)
+    steps = "".join(f"{tla(step, names)},\n" for _, step in translator.steps) + tla({"action": "End"})
     records = "".join(f"{name} == {definition}\n" for name, definition in names.values())
     (directory / "Steps.tla").write_text(f"---- MODULE Steps ----\nEXTENDS Integers, TLC\n{records}Steps == <<\n{steps}>>\n====\n")
     constants = "".join(f"    {name} = {tla(value)}\n" for name, value in translator.constants().items())
-    view = f"VIEW {translator.VIEW}\n" if translator.VIEW else ""
-    (directory / "Trace.cfg").write_text(f"INIT TraceInit\nNEXT TraceNext\n{view}CONSTANTS\n{constants}")
+    (directory / "Trace.cfg").write_text(f"INIT TraceInit\nNEXT TraceNext\nVIEW TraceView\nCONSTANTS\n{constants}")
     command = [*CHECKER.command, *FLAGS, CHECKER.config, "Trace.cfg", f"{translator.MODULE}.tla"]
     environment = {**os.environ, "JDK_JAVA_OPTIONS": JAVA_OPTIONS}
     with open(directory / "output", "w") as output:
