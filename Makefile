@@ -31,6 +31,8 @@ BASELINE ?= raft
 
 # The only specifications that `make spec` checks, separated by spaces; by default it checks all. QUICK selects the short checks.
 SPEC ?=
+# The seeds of `make spec-traces` and `make spec-mutants`, as FIRST..END.
+TRACE_SEEDS ?=
 
 # For `make compare` and `make simulate`: plans, directories of plans or `all`; a file with hosts; the URL or file of other results to show beside the
 # new ones; and further flags of the program. docs/plans.md explains them.
@@ -102,7 +104,8 @@ help:
 	@echo "make test-features   build the library with each set of its features, and run a cluster with it"
 	@echo "make deb       a Debian package in target/debian; needs cargo-deb"
 	@echo "make mutants   known bugs in a copy of the source, each of which must be found"
-	@echo "make spec [QUICK=1] [SPEC=Raft]   model checking of the TLA+ specifications, and their planted bugs"
+	@echo "make spec [QUICK=1] [SPEC=Raft]   model checking of the TLA+ specifications, and traces against them"
+	@echo "make spec-traces [TRACE_SEEDS=1..4]  only the traces; make spec-mutants tries them on the mutants"
 	@echo "make lint      format, clippy, rustdoc, licences, the library's packages, links and words of the documentation"
 	@echo "make advisories   known vulnerabilities of dependencies; needs the network"
 	@echo "make build     release build of every program"
@@ -242,9 +245,21 @@ mutants:
 	$(CARGO) run --release --package mutants
 
 # spec/README.md.
-.PHONY: spec
-spec:
+.PHONY: spec spec-models spec-traces spec-mutants
+spec: spec-models $(if $(SPEC),,spec-traces)
+
+spec-models:
 	spec/check.py $(if $(QUICK),--quick) $(SPEC)
+
+spec-traces spec-mutants: ENGINE = all
+VALIDATE = spec/traces/validate.py $(addprefix --engine ,$(ENGINE:all=))
+
+spec-traces: deps
+	$(BUILD) --bin traces
+	$(VALIDATE) $(if $(QUICK),--seeds 1 --lines 1500,$(TRACE_SEEDS:%=--seeds %))
+
+spec-mutants: deps
+	$(VALIDATE) --seeds $(or $(TRACE_SEEDS),1..101) --mutants
 
 # benches/README.md. Criterion warns about 1,000 resamples or fewer.
 bench: deps

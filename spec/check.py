@@ -195,7 +195,9 @@ def install_checker():
         return
     print(f"installing tla-checker {VERSION} in {TOOLS}; this takes minutes, once", flush=True)
     command = ["cargo", "install", "--quiet", "--locked", "--root", TOOLS, "--version", VERSION, "--bin", "tla"]
-    subprocess.run([*command, "tla-checker"], check=True)
+    # Its dependencies serve the terminal interface and a server. Optimising them would take most of the time.
+    settings = ['profile.release.lto="off"', 'profile.release.package."*".opt-level=0']
+    subprocess.run([*command, *(f"--config={setting}" for setting in settings), "tla-checker"], check=True)
 
 
 def main():

@@ -74,9 +74,10 @@ def translator_of(engine):
     return importlib.import_module(engine).TRANSLATOR
 
 
-def validate(run, keep=None):
-    """Returns the outcome of a run. The checker's files stay in the directory `keep`, if there is one."""
+def validate(run, keep=None, edit=lambda lines: None):
+    """Returns the outcome of a run, after `edit` has changed its lines. The checker's files stay in `keep`, if given."""
     start, *lines, end = map(json.loads, run.execute().splitlines())
+    edit(lines)
     translator = translator_of(run.engine)(start)
     untranslated = None
     try:

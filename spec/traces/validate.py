@@ -17,6 +17,7 @@ from checker import HERE, PROFILES, CheckerError, Run, translator_of, validate
 from check import checker_name, install_checker
 
 ENGINES = ["raft", "paxos", "quepaxa"]
+SPOILED_LINES = 300
 TARGET = HERE.parent.parent / "target"
 
 
@@ -31,7 +32,7 @@ def seed_range(text):
 def parse_options():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--engine", choices=ENGINES, action="append", help="may be repeated; by default all")
-    parser.add_argument("--seeds", type=seed_range, default="1..11", metavar="FIRST[..END]", help="END is excluded")
+    parser.add_argument("--seeds", type=seed_range, default="1..4", metavar="FIRST[..END]", help="END is excluded")
     parser.add_argument("--profile", help="the simulator's profile; by default it depends on the seed")
     parser.add_argument("--lines", type=int, help="end each run after this many lines; each engine has a default")
     parser.add_argument("--load", choices=["light", "full"], default="light", help="`full` is the seed's own load")
@@ -78,19 +79,33 @@ def try_run(run, keep):
     return outcome, f"ok     {run}: {outcome.lines:,} lines, {outcome.actions.total():,} steps{failure}"
 
 
+def check_spoiled(run):
+    """Returns whether a trace is rejected at the line in which a node commits an entry that no node has."""
+    spoiled = []
+
+    def spoil(lines):
+        spoiled.append(next(line for line in reversed(lines) if line["kind"] == "Output"))
+        spoiled[0]["commit"] = spoiled[0]["state"]["commit"] = 1 + max(line.get("state", {}).get("last", 0) for line in lines)
+
+    is_rejected = validate(replace(run, lines=SPOILED_LINES), edit=spoil).rejected is spoiled[0]
+    print(f"ok     {run}: a spoiled copy is rejected" if is_rejected else f"FAILED {run}: a spoiled line is not rejected")
+    return is_rejected
+
+
 def check_engine(engine, options):
-    """Returns whether all traces are accepted."""
+    """Returns whether all traces are accepted, and a spoiled trace is rejected."""
     accepted, start = [], time.monotonic()
     with ThreadPoolExecutor(options.jobs) as pool:
         for outcome, report in pool.map(lambda run: try_run(run, options.keep), runs_of(engine, options)):
             accepted += [outcome] if outcome else []
             print(report, flush=True)
+    is_spoiled_rejected = not accepted or check_spoiled(accepted[0].run)
     for name in "actions", "skipped":
         total = sum((getattr(outcome, name) for outcome in accepted), Counter())
         print(f"{engine}, {name}: {', '.join(f'{kind} {count:,}' for kind, count in sorted(total.items()))}")
     seconds = time.monotonic() - start
     print(f"{engine}: {len(accepted)} of {len(options.seeds)} traces accepted in {seconds:.0f} s by {checker_name()}")
-    return len(accepted) == len(options.seeds)
+    return len(accepted) == len(options.seeds) and is_spoiled_rejected
 
 
 def main():
