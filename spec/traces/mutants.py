@@ -4,47 +4,46 @@ ENGINE.toml names the mutants of testing/mutants/catalogue that need not be reje
 those that break no safety rule of the protocol, and in `[missed]` the others. Every other mutant must be rejected.
 """
 
+import json
 import sys
 import tomllib
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from functools import cache
-from itertools import islice
 
 from checker import HERE, CheckerError, Outcome, validate
 
 CATALOGUE = HERE.parent.parent / "testing/mutants/catalogue"
-# The most traces of one mutant that are checked. Only a trace that differs from the correct engine's counts.
-CHECKS_MAX = 12
+# The checker sees a trace only if it differs from the correct engine's, and only this many lines after the first difference.
+LINES_AFTER_DIFFERENCE = 1500
+# A mutant that is listed as missed gets fewer seeds, because it would otherwise take most of the time.
+MISSED_SEEDS_MAX = 10
 
 
 @cache
-def hash_of_correct(run):
-    return hash(run.execute())
+def correct_hashes(run):
+    return [hash(line) for line in run.execute().splitlines()]
 
 
 @dataclass
 class Search:
     engine: str
     mutant: str
-    # How the simulator finds the mutant, according to the catalogue.
+    # How `make mutants` finds the mutant, according to the catalogue.
     found_by: str
     why_missed: str | None
-    # The first trace that is rejected, and the first run that the simulator's own checks end.
     rejection: Outcome | None = None
-    failure: Outcome | None = None
+    # The seed and the line at which the simulator's own checks have first ended a run.
+    failure: tuple | None = None
 
     def run(self, runs):
-        changed = (run for run in runs if hash(replace(run, mutant=self.mutant).execute()) != hash_of_correct(run))
-        for run in islice(changed, CHECKS_MAX):
+        for run in runs[: MISSED_SEEDS_MAX if self.why_missed else None]:
             try:
-                outcome = validate(replace(run, mutant=self.mutant))
+                outcome = self.try_run(run)
             except CheckerError as error:
                 print(f"{self.mutant}, {run}: {error}", file=sys.stderr)
                 continue
-            if outcome.failure and not self.failure:
-                self.failure = outcome
-            if outcome.rejected:
+            if outcome and outcome.rejected:
                 # A trace that is also rejected without the mutant shows nothing.
                 if validate(replace(run, lines=outcome.rejected["line"])).rejected:
                     raise CheckerError(f"{run} is rejected without any mutant; correct that first")
@@ -52,15 +51,27 @@ class Search:
                 break
         return self
 
+    def try_run(self, run):
+        """Returns the outcome with the mutant, or None if the mutant changes no line."""
+        mutated = replace(run, mutant=self.mutant)
+        lines = mutated.execute().splitlines()
+        pairs = enumerate(zip(map(hash, lines), correct_hashes(run)))
+        first = next((number for number, (line, correct) in pairs if line != correct), None)
+        if first is None:
+            return None
+        if json.loads(lines[-1])["failure"] and not self.failure:
+            self.failure = run.seed, len(lines) - 2
+        return validate(replace(mutated, lines=min(run.lines, first + LINES_AFTER_DIFFERENCE)))
+
     def row(self):
-        traces, simulator = "no", "not yet" if self.rejection else "no"
+        place = "seed {}, line {}".format
+        traces, simulator, remark = "no", "no", self.why_missed or "NOT REJECTED"
         if outcome := self.rejection:
-            traces = f"seed {outcome.run.seed}, line {outcome.rejected['line']}"
-        if outcome := self.failure:
-            simulator = f"seed {outcome.run.seed}, line {outcome.lines}"
-        remark = self.rejection.reasons[0].split(":")[0].split(";")[0] if self.rejection else self.why_missed
+            traces, simulator = place(outcome.run.seed, outcome.rejected["line"]), "not yet"
+            remark = outcome.reasons[0].split(":")[0].split(";")[0]
+        simulator = place(*self.failure) if self.failure else simulator
         found_by = "random runs" if self.found_by == "seeds" else "a written test"
-        return f"| {self.engine} | `{self.mutant}` | {traces} | {simulator} | {found_by} | {remark or 'NOT REJECTED'} |"
+        return f"| {self.engine} | `{self.mutant}` | {traces} | {simulator} | {found_by} | {remark} |"
 
 
 def searches_of(engine):
@@ -81,7 +92,7 @@ def check(runs, options):
     if unknown := set(options.mutants) - {search.mutant for search in searches}:
         sys.exit(f"no safety mutant of these engines is named {', '.join(sorted(unknown))}; see {CATALOGUE}")
     searches = [search for search in searches if search.mutant in options.mutants or not options.mutants]
-    print("| engine | mutant | rejected at | the simulator's checks in these runs | `make mutants` needs | reason |")
+    print("| engine | mutant | trace rejected | simulator's checks fail | `make mutants` needs | reason |")
     print("| --- " * 6 + "|")
     with ThreadPoolExecutor(options.jobs) as pool:
         for search in pool.map(lambda search: search.run(runs[search.engine]), searches):
