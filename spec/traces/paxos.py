@@ -126,16 +126,17 @@ class MultiPaxos(Translator):
         node, write = self.node, output["write"]
         written = [self.format.entry(entry) for entry in write["entries"]] if write else []
         node.log.update((entry["slot"], entry["ballot"]) for entry in written)
-        self.name_read_round(output)
+        self.name_read_rounds()
         outgoing = [self.decode(output["node"], it["to"], it["message"]) for it in output["messages"]]
         for self.line in node.calls:
             self.before, self.after = node.state, State.of(self.line)
             end = None if self.line is output else self.after.messages
             self.incoming, self.outgoing = [], outgoing[self.before.messages : end]
             self.request_promises(lambda number: number == self.before.ballot)
+            self.run_quorum_reads()
             if self.line["kind"] in self.SKIPPED:
                 self.skip(self.line["kind"])
-            else:
+            elif self.line is not output:
                 getattr(self, f"on_{snake_case(self.line['kind'])}")(self.line)
             self.send_learned()
             self.commit()
@@ -224,7 +225,7 @@ class MultiPaxos(Translator):
     def on_read_index(self, line):
         leading = self.before.leading
         if line["mode"] == "Quorum":
-            return  # The read waits for the next round; see name_read_round.
+            return  # The read waits for the next round; see name_read_rounds.
         if self.after.read_states > self.before.read_states:
             self.step("OnLeaseRead", read=line["line"])
         elif leading and self.after.leading:
@@ -234,15 +235,6 @@ class MultiPaxos(Translator):
                 self.start_reads()
         else:
             self.skip("ignored input")
-
-    def on_output(self, line):
-        if self.after.quorum_read_round > self.before.quorum_read_round:
-            reads = self.format.rounds[line["node"], self.node.boot, self.after.quorum_read_round]
-        else:
-            reads = [m["read"] for m in self.sent("ReadQuery")]
-        for read in reads:
-            self.node.queried.add(read)
-            self.step("RunQuorumReads", read=read)
 
     # ---- What a call has changed or sent
 
@@ -330,12 +322,26 @@ class MultiPaxos(Translator):
 
     # ---- Reads
 
-    def name_read_round(self, output):
-        """A round of quorum reads begins with an output, and serves the reads that have arrived before."""
-        node, number = self.node, output["state"]["paxos"]["quorum_read_round"]
-        node.quorum_reads.update(line["line"] for line in node.calls if line.get("mode") == "Quorum")
-        if number > node.state.quorum_read_round:
-            self.format.rounds[output["node"], node.boot, number] = sorted(node.quorum_reads)
+    def name_read_rounds(self):
+        """A round of quorum reads begins with an output, and serves the reads that have arrived before.
+
+        A single voter sends no query, so that output may be empty and have no line. The next line then shows the round.
+        """
+        node, last = self.node, self.node.state.quorum_read_round
+        for line in node.calls:
+            if (number := line["state"]["paxos"]["quorum_read_round"]) > last:
+                self.format.rounds[line["node"], node.boot, number], last = sorted(node.quorum_reads), number
+            if line.get("mode") == "Quorum":
+                node.quorum_reads.add(line["line"])
+
+    def run_quorum_reads(self):
+        if self.after.quorum_read_round > self.before.quorum_read_round:
+            reads = self.format.rounds[self.line["node"], self.node.boot, self.after.quorum_read_round]
+        else:
+            reads = [m["read"] for m in self.sent("ReadQuery")]
+        for read in reads:
+            self.node.queried.add(read)
+            self.step("RunQuorumReads", read=read)
 
     def start_reads(self):
         for context, read in self.node.index_reads.items():
