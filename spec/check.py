@@ -19,6 +19,8 @@ MODELS = HERE / "models"
 VERSION = "0.24.12"
 TOOLS = HERE.parent / f"target/tools/tla-checker-{VERSION}"
 JAR = os.environ.get("TLA2TOOLS")
+# Any warning but the advice on TLC's garbage collector, and on further invariants that tla-checker could check.
+WARNING = r"^ *warning\b(?!: Please run the Java VM|: these definitions look like boolean predicates).*"
 
 
 class TlaChecker:
@@ -93,7 +95,7 @@ class Check:
         if states := re.search(CHECKER.states, self.output, re.M):
             self.states = int(states[1])
         # tla-checker ignores what it does not support, such as an ACTION_CONSTRAINT, with a warning and status 0.
-        if warning := re.search(r"^ *warning\b.*", self.output, re.M | re.I):
+        if warning := re.search(WARNING, self.output, re.M | re.I):
             raise Failure(warning[0].strip())
         violated = re.search(CHECKER.violated, self.output, re.M)
         complete = process.returncode == 0 and re.search(CHECKER.complete, self.output, re.M)

@@ -16,7 +16,7 @@ from translator import NoAction, tla
 
 HERE = Path(__file__).resolve().parent
 sys.path.append(str(HERE.parent))
-from check import CHECKER, TlaChecker
+from check import CHECKER, WARNING, TlaChecker
 
 # Seeds take these profiles in turn.
 PROFILES = ["members", "swarm", "partition", "quorum", "disk", "members", "lease", "swarm", "stall", "clock"]
@@ -24,8 +24,6 @@ PROFILES = ["members", "swarm", "partition", "quorum", "disk", "members", "lease
 FLAGS = ["--max-depth", "5000000"] if CHECKER is TlaChecker else ["-workers", "1", "-fpmem", "0.05", "-checkpoint", "0"]
 # TLC unpacks its standard modules into the temporary directory, so concurrent runs must not share it.
 JAVA_OPTIONS = "-XX:TieredStopAtLevel=1 -Xss64m -Djava.io.tmpdir=."
-# The advice on TLC's garbage collector, and on invariants that tla-checker could check, says nothing about a trace.
-WARNING = r"^ *warning\b(?!: Please run the Java VM|: these definitions look like boolean predicates)"
 
 
 class CheckerError(Exception):
