@@ -10,6 +10,7 @@ import sys
 import tempfile
 import time
 import tomllib
+import zipfile
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -193,6 +194,10 @@ def checker_name():
 
 
 def install_checker():
+    if JAR and not zipfile.is_zipfile(JAR):
+        sys.exit(f"TLA2TOOLS is {JAR}, which is not a jar file; set it to the path of tla2tools.jar, or unset it")
+    if JAR and not shutil.which("java"):
+        sys.exit("TLC needs `java`, which is not in PATH; install Java, or unset TLA2TOOLS to use tla-checker")
     if CHECKER is Tlc or CHECKER.command[0].exists():
         return
     print(f"installing tla-checker {VERSION} in {TOOLS}; this takes minutes, once", flush=True)

@@ -20,6 +20,8 @@ from check import CHECKER, WARNING, TlaChecker
 
 # Seeds take these profiles in turn.
 PROFILES = ["members", "swarm", "partition", "quorum", "disk", "members", "lease", "swarm", "stall", "clock"]
+# The program `traces` refuses a shorter run; see LINES_MIN there.
+LINES_MIN = 50
 # A trace is one long path. TLC has checked it before its optimising compiler would pay off.
 FLAGS = ["--max-depth", "5000000"] if CHECKER is TlaChecker else ["-workers", "1", "-fpmem", "0.05", "-checkpoint", "0"]
 # TLC unpacks its standard modules into the temporary directory, so concurrent runs must not share it.
@@ -47,11 +49,12 @@ class Run:
 
     def execute(self, *more):
         """Returns the lines of the trace, as text."""
-        arguments = [f"--{name}={getattr(self, name)}" for name in ("engine", "seed", "profile", "lines", "load")]
+        arguments = [f"--{name}={getattr(self, name)}" for name in ("engine", "seed", "profile", "load")]
+        arguments.append(f"--lines={max(self.lines, LINES_MIN)}")
         environment = {**os.environ, "MUTANT": self.mutant or ""}
         process = subprocess.run([self.program, *arguments, *more], env=environment, capture_output=True, text=True)
         if process.returncode:
-            raise CheckerError(f"{self.program.name} has failed: {process.stderr}")
+            raise CheckerError(f"{self.program.name} has failed with status {process.returncode}: {process.stderr}")
         return process.stdout
 
 

@@ -4,6 +4,7 @@
 import argparse
 import json
 import os
+import re
 import subprocess
 import sys
 import time
@@ -13,7 +14,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import mutants
-from checker import HERE, PROFILES, CheckerError, Run, translator_of, validate
+from checker import HERE, LINES_MIN, PROFILES, CheckerError, Run, translator_of, validate
 from check import checker_name, install_checker
 
 ENGINES = ["raft", "paxos", "quepaxa"]
@@ -22,6 +23,8 @@ TARGET = HERE.parent.parent / "target"
 
 
 def seed_range(text):
+    if not re.fullmatch(r"\d{1,19}(\.\.\d{1,19})?", text):
+        raise argparse.ArgumentTypeError(f"{text} is not a seed or a range of seeds; write 7 or 100..200")
     first, _, end = text.partition("..")
     seeds = range(int(first), int(end) if end else int(first) + 1)
     if not seeds:
@@ -34,19 +37,27 @@ def parse_options():
     parser.add_argument("--engine", choices=ENGINES, action="append", help="may be repeated; by default all")
     parser.add_argument("--seeds", type=seed_range, default="1..4", metavar="FIRST[..END]", help="END is excluded")
     parser.add_argument("--profile", help="the simulator's profile; by default it depends on the seed")
-    parser.add_argument("--lines", type=int, help="end each run after this many lines; each engine has a default")
+    parser.add_argument("--lines", type=int, help="end each run after this many lines; by default 6,000")
     parser.add_argument("--load", choices=["light", "full"], default="light", help="`full` is the seed's own load")
     parser.add_argument("--mutants", nargs="*", metavar="NAME", help="try the seeds on these mutants, or on all")
     parser.add_argument("--program", type=Path, help="a built `traces`; by default the one in target/release")
     parser.add_argument("--keep", type=Path, metavar="DIRECTORY", help="keep the checker's files for the last seed")
     parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="runs at a time; by default one per core")
     options = parser.parse_args()
+    if options.lines is not None and options.lines < LINES_MIN:
+        parser.error(f"--lines is {options.lines}; it must be at least {LINES_MIN}")
+    if options.jobs < 1:
+        parser.error(f"--jobs is {options.jobs}; it must be at least 1")
+    if options.keep and options.keep.is_file():
+        parser.error(f"--keep is the file {options.keep}; name a directory")
+    if mutant := os.environ.get("MUTANT"):
+        parser.error(f"the variable MUTANT has no effect here; unset it, and pass `--mutants {mutant}`")
     if not options.program and options.mutants is not None:
         command = "cargo run --quiet --release --package mutants -- --traces".split()
         options.program = Path(subprocess.run(command, cwd=HERE, check=True, stdout=subprocess.PIPE, text=True).stdout.strip())
     options.program = options.program or TARGET / "release/traces"
-    if not options.program.exists():
-        parser.error(f"{options.program} does not exist; `make spec` builds it")
+    if not options.program.is_file() or not os.access(options.program, os.X_OK):
+        parser.error(f"{options.program} is not an executable file; `make spec-traces` builds the program")
     return options
 
 
@@ -54,6 +65,12 @@ def runs_of(engine, options):
     profile = lambda seed: options.profile or PROFILES[seed % len(PROFILES)]
     lines = options.lines or translator_of(engine).LINES
     return [Run(options.program, engine, seed, profile(seed), lines, options.load) for seed in options.seeds]
+
+
+def check_program(run):
+    """Starts a short run, so that a wrong program or profile gives one error, and not one for each seed."""
+    if '"Start"' not in replace(run, lines=LINES_MIN).execute():
+        raise CheckerError(f"{run.program} prints no trace; pass the program `traces` as --program")
 
 
 def describe_rejection(outcome):
@@ -95,8 +112,9 @@ def check_spoiled(run):
 def check_engine(engine, options):
     """Returns whether all traces are accepted, and a spoiled trace is rejected."""
     accepted, start = [], time.monotonic()
+    keep = lambda run: options.keep if run.seed == options.seeds[-1] else None
     with ThreadPoolExecutor(options.jobs) as pool:
-        for outcome, report in pool.map(lambda run: try_run(run, options.keep), runs_of(engine, options)):
+        for outcome, report in pool.map(lambda run: try_run(run, keep(run)), runs_of(engine, options)):
             accepted += [outcome] if outcome else []
             print(report, flush=True)
     is_spoiled_rejected = not accepted or check_spoiled(accepted[0].run)
@@ -112,10 +130,14 @@ def main():
     options = parse_options()
     install_checker()
     engines = options.engine or ENGINES
+    check_program(runs_of(engines[0], options)[0])
     if options.mutants is not None:
         return 0 if mutants.check({engine: runs_of(engine, options) for engine in engines}, options) else 1
     return 0 if all([check_engine(engine, options) for engine in engines]) else 1
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    try:
+        sys.exit(main())
+    except CheckerError as error:
+        sys.exit(str(error).strip())

@@ -28,6 +28,9 @@ use simulator::{Case, Profile};
 use load::Load;
 use traced::Traced;
 
+/// The simulator cannot end a run while it starts the nodes, which takes two lines for each node.
+const LINES_MIN: u64 = 50;
+
 /// Prints the steps of a simulated run as lines of JSON
 #[derive(Parser)]
 struct Arguments {
@@ -44,7 +47,7 @@ struct Arguments {
     #[arg(long, default_value = "light")]
     load: Load,
     /// End the run after this many lines
-    #[arg(long, default_value_t = 6000)]
+    #[arg(long, default_value_t = 6000, value_parser = clap::value_parser!(u64).range(LINES_MIN..))]
     lines: u64,
     /// Print no lines, but write a message diagram of the events before the last line to this HTML file
     #[arg(long, value_name = "FILE.html")]
