@@ -92,8 +92,9 @@ def try_run(run, keep):
         return None, f"FAILED {run}: {error}"
     if outcome.rejected:
         return None, describe_rejection(outcome)
-    failure = f"; the simulator has ended the run: {outcome.failure[:200]}" if outcome.failure else ""
-    return outcome, f"ok     {run}: {outcome.lines:,} lines, {outcome.actions.total():,} steps{failure}"
+    if outcome.failure:
+        return None, f"FAILED {run}: the simulator has ended the run after {outcome.lines:,} lines: {outcome.failure[:2000]}"
+    return outcome, f"ok     {run}: {outcome.lines:,} lines, {outcome.actions.total():,} steps"
 
 
 def check_spoiled(run):
