@@ -375,6 +375,7 @@ class MultiPaxos(Translator):
                 sent.add((0, Record(type="ReadState", read=read, index=self.read_indexes[read])))
         if not write:
             return self.step("Compare", state=state, sent=sent)
+        self.check_stored_commit(output)
         if write["remove_from"] is not None:
             raise NoAction(f"the write removes the entries from {write['remove_from']} on")
         before, node.promise = node.promise, ballot(write["ballot"]) if write["ballot"] else node.promise

@@ -246,6 +246,9 @@ class QuePaxa(Translator):
     def compare(self, output, changed, registers, has_steps):
         """A request was compared in its own step. Any other message but a response is compared only once."""
         node, n, state = self.node, output["node"], output["state"]
+        self.check_stored_commit(output)
+        if unwritten := {slot for slot in self.slots.learned if slot > node.base} - node.store.entries.keys():
+            raise NoAction(f"slot {min(unwritten)} is committed without an entry")
         messages, responses = self.slots.reports | self.slots.proposed, set()
         for outgoing in output["messages"]:
             kind, body = variant(outgoing["message"]["body"])

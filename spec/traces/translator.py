@@ -91,6 +91,11 @@ class Translator:
     def step(self, action, **parameters):
         self.steps.append((self.line, {"action": action, "node": self.line["node"], **parameters}))
 
+    def check_stored_commit(self, output):
+        """For a specification whose restart accepts any commit index that is chosen."""
+        if output["write"] and (output["write"]["commit"] or 0) > output["commit"]:
+            raise NoAction(f"the write stores the commit index {output['write']['commit']}, which the node has not reached")
+
     def skip(self, kind):
         assert kind in self.SKIPPED, f"{kind} has no action, and no reason in SKIPPED"
         self.skipped[kind] += 1
