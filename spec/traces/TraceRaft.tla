@@ -84,8 +84,11 @@ Persisted(n, e) ==
         /\ OnPersisted(n) /\ Track(n, Tail(writeIds[n]), None) /\ UNCHANGED <<lastWrite, early>>
         /\ IF count > 1 THEN Stay ELSE Advance
 
+(* Of two Appends with the same range, the engine keeps the first, whatever their commit indexes. *)
+Range(m) == <<m.term, m.prev, Len(m.entries)>>
 KeepEarly(n, e) ==
-    /\ early' = [early EXCEPT ![n] = @ \cup {e.message}]
+    /\ early' = IF Range(e.message) \in {Range(m) : m \in early[n]} THEN early
+                ELSE [early EXCEPT ![n] = @ \cup {e.message}]
     /\ OnAppend(e.message) /\ Continue(n) /\ UNCHANGED lastWrite /\ Advance
 
 (* Delivers the kept Appends of the current term whose gap has closed, in the order of the log. *)
