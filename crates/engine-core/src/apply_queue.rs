@@ -17,7 +17,7 @@
 
 use std::collections::VecDeque;
 
-use consensus_api::{Limits, LogIndex, LogRead, LogReadId, Record, SharedEntry, Write, WriteId, records};
+use consensus_api::{Ballot, Limits, LogIndex, LogRead, LogReadId, Record, SharedEntry, Write, WriteId, records};
 
 use crate::entry_cache::EntryCache;
 
@@ -29,6 +29,8 @@ pub struct ApplyQueue {
     emitted: LogIndex,
     applied: LogIndex,
     cache: EntryCache,
+    // The last ballot that this process has written.
+    ballot: Ballot,
     // Writes in flight, each with the first index that must wait for it.
     writes: VecDeque<(WriteId, LogIndex)>,
     // The sizes of the entries that are emitted and not applied.
@@ -52,6 +54,7 @@ impl ApplyQueue {
             emitted: applied,
             applied,
             cache,
+            ballot: Ballot::ZERO,
             writes: VecDeque::new(),
             unapplied: VecDeque::new(),
             unapplied_bytes: 0,
@@ -91,14 +94,19 @@ impl ApplyQueue {
         id.0 >= READ_IDS_FROM
     }
 
-    /// Registers a write that is passed to the log store. Call it before [`Self::commit_through`] for the same output.
+    /// Registers a write of the node's ballot. If the ballot is new, entries that are committed from now on wait for the
+    /// write. Call it before [`Self::commit_through`] for the same output.
+    pub fn ballot_written(&mut self, write: WriteId, ballot: Ballot) {
+        if std::mem::replace(&mut self.ballot, ballot) != ballot {
+            self.writes.push_back((write, self.commit.next()));
+        }
+    }
+
+    /// Registers a write that is passed to the log store.
     pub fn written(&mut self, write: &Write) {
         if let Some(from) = write.remove_from {
             self.cache.remove_from(from);
             self.last = self.last.min(from.previous()).max(self.commit);
-        }
-        if write.hard_state.is_some() {
-            self.writes.push_back((write.id, self.commit.next()));
         }
         let (Some(first), Some(last)) = (write.entries.first(), write.entries.last_index()) else { return };
         self.writes.push_back((write.id, first.index));
@@ -216,7 +224,7 @@ mod tests {
 
     use std::sync::Arc;
 
-    use consensus_api::{Ballot, Entry, LogTime, Payload};
+    use consensus_api::{Entry, LogTime, NodeId, Payload};
 
     use super::*;
 
@@ -271,14 +279,17 @@ mod tests {
     #[test]
     fn an_entry_waits_for_the_ballot_in_which_its_commit_was_learned() {
         let (mut queue, limits) = (queue(), Limits::default());
-        queue.written(&write(1, entries(1..=2)));
+        queue.written(&write(1, entries(1..=3)));
         queue.persisted(WriteId(1));
         queue.commit_through(LogIndex(1));
-        queue.written(&Write { hard_state: Some("a new term".into()), ..write(2, Vec::new()) });
+        let ballot = Ballot::new(3, NodeId(1));
+        queue.ballot_written(WriteId(2), ballot);
         queue.commit_through(LogIndex(2));
         assert_eq!(emitted(&mut queue, &limits).0, [1]);
         queue.persisted(WriteId(2));
-        assert_eq!(emitted(&mut queue, &limits).0, [2]);
+        queue.ballot_written(WriteId(3), ballot);
+        queue.commit_through(LogIndex(3));
+        assert_eq!(emitted(&mut queue, &limits).0, [2, 3], "a second write of the ballot delays nothing");
     }
 
     #[test]

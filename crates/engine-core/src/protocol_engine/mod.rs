@@ -267,6 +267,9 @@ impl<P: Protocol> ProtocolEngine<P> {
             self.on_read_states(std::mem::take(&mut output.read_states));
         }
         if let Some(write) = &output.write {
+            if write.hard_state.is_some() {
+                self.apply_queue.ballot_written(write.id, self.protocol.leadership().ballot);
+            }
             self.apply_queue.written(write);
             self.disk.record_write(write.id, self.now);
             self.ticker.observe_write(write, self.now);
