@@ -170,6 +170,9 @@ class QuePaxa(Translator):
                 self.read_count += 1
                 self.node.reads[line["context"]] = self.read_count
                 self.step("OnRead", read=self.read_count)
+                if self.slots.is_alone:
+                    # A single voter may respond to itself before it proposes the commands of the same output.
+                    self.send_queries([self.read_count])
             case "Trimmed" | "SnapshotInstalled":
                 if (base := line["base"]["index"]) > self.node.commit:
                     self.slots.finish_slots(lambda epoch, slot: slot <= base or epoch < self.epochs[base].number)
@@ -226,16 +229,18 @@ class QuePaxa(Translator):
         nonces = {(n, body["boot"], body["number"]) for kind, body in bodies if kind == "ReadQuery"} - self.queries.keys()
         # A new round is a query for each waiting read. A single voter asks only itself.
         if nonces or self.slots.is_alone:
-            version = self.epochs[node.commit].version
-            queries = [Record(type="ReadQuery", id=read, version=version) for read in node.reads.values()]
-            self.queries |= dict.fromkeys(nonces, queries)
-            for query in queries:
-                self.step("NextQuery", read=query.id)
-                self.step("OnReadQuery", message=query)
+            self.queries |= dict.fromkeys(nonces, self.send_queries(node.reads.values()))
         for state in output["reads"]:
             read = node.reads.pop(state["context"])
             self.step("ApplyReports", read=read, received=node.delivered["ReadReport", read])
             self.step("TakeReady", read=read, index=state["index"])
+
+    def send_queries(self, reads):
+        queries = [Record(type="ReadQuery", id=read, version=self.epochs[self.node.commit].version) for read in reads]
+        for query in queries:
+            self.step("NextQuery", read=query.id)
+            self.step("OnReadQuery", message=query)
+        return queries
 
     def reports_of(self, sender, receiver, body):
         queries = self.queries[receiver, body["nonce"]["boot"], body["nonce"]["number"]]
