@@ -92,7 +92,7 @@ def check(runs, options):
     if unknown := set(options.mutants) - {search.mutant for search in searches}:
         sys.exit(f"no safety mutant of these engines is named {', '.join(sorted(unknown))}; see {CATALOGUE}")
     searches = [search for search in searches if search.mutant in options.mutants or not options.mutants]
-    print("| engine | mutant | trace rejected | simulator's checks fail | `make mutants` needs | reason |")
+    print("| engine | mutant | trace rejected | simulator's checks fail | `make mutants` finds it by | reason |")
     print("| --- " * 6 + "|")
     with ThreadPoolExecutor(options.jobs) as pool:
         for search in pool.map(lambda search: search.run(runs[search.engine]), searches):
