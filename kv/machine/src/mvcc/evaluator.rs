@@ -26,7 +26,7 @@ pub const READ_RESULT_BYTES_MAX: usize = 64 << 20;
 /// The work budget of a read that counts as small, in bytes. It is enough to visit about twenty thousand keys.
 pub const SMALL_READ_WORK_BYTES_MAX: usize = 4 << 20;
 /// The work budget of a read, which is enough to count about twenty million keys.
-const READ_WORK_BYTES_MAX: usize = 32 * BATCH_WRITTEN_BYTES_MAX;
+const READ_WORK_BYTES_MAX: usize = BATCH_WRITTEN_BYTES_MAX.saturating_mul(32);
 /// The cost charged for each change that a historical read scans. The budget of a read covers four scans of the longest
 /// change log.
 const CHANGE_WORK_BYTES: usize = 1024;
