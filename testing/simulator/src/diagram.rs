@@ -19,6 +19,7 @@ mod scripted;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+pub(crate) use scripted::data_of_script;
 use serde::Serialize;
 
 use crate::faults::plan::FaultPlan;

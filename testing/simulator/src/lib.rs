@@ -9,7 +9,7 @@
 //! The top-level modules form layers, and none of them imports a module of an earlier line:
 //!
 //! ```text
-//!   commands                    the command line
+//!   commands, playground        the command line; scripts from a browser
 //!   diagram                     pages with message diagrams
 //!   schedule, script, model     random runs, golden scripts, model checking
 //!   clients                     the workload and the operator
@@ -38,6 +38,8 @@
 
 // Most names need no comment.
 #![allow(missing_docs)]
+// Some items serve only the command line and the model checker, which WebAssembly lacks.
+#![cfg_attr(target_family = "wasm", allow(dead_code, unused_imports))]
 
 /// Displays a variant by its command-line name.
 macro_rules! display_by_name {
@@ -53,13 +55,16 @@ macro_rules! display_by_name {
 
 pub mod checks;
 pub mod clients;
+#[cfg(not(target_family = "wasm"))]
 pub mod commands;
 pub mod diagram;
 pub mod disk;
 pub mod exemptions;
 pub mod faults;
+#[cfg(not(target_family = "wasm"))]
 pub mod model;
 mod network;
+pub mod playground;
 pub mod protocol;
 mod recording;
 pub mod schedule;

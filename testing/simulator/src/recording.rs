@@ -10,7 +10,7 @@ mod node_state;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use consensus_api::{LogIndex, MonoTime, Role, SharedEntry};
+use consensus_api::{LogIndex, MonoTime, NodeId, Role, SharedEntry};
 use serde::Serialize;
 
 use self::event::{Kind, RecordedEvent};
@@ -27,8 +27,22 @@ pub(crate) struct Recording {
     totals: Totals,
     /// The number of events after the window.
     pub(crate) later_events: u64,
+    /// The time at which each command of a script has ended.
+    step_ends_us: Vec<u64>,
     events: Vec<RecordedEvent>,
     messages: Vec<Message>,
+    timers: Vec<Timer>,
+}
+
+/// A change of the time at which a node's next timer expires. It is no part of the node's state, because every
+/// heartbeat changes it.
+#[derive(Debug, Serialize)]
+struct Timer {
+    node: u64,
+    at_us: u64,
+    step: usize,
+    /// Is `None` if no timer runs.
+    expires_us: Option<u64>,
 }
 
 /// The totals of the window.
@@ -63,12 +77,13 @@ pub(crate) struct Recorder {
     /// The number of the last event in which a node became the leader.
     pub(crate) last_election: u64,
     /// The script command that is running.
-    pub(crate) step: usize,
+    step: usize,
     /// The size of the message that the next event sends.
     sending_bytes: Option<usize>,
     message_numbers: BTreeMap<MessageKey, usize>,
     committed_before: LogIndex,
     current_states: Vec<NodeState>,
+    current_timers: BTreeMap<NodeId, Option<MonoTime>>,
     recording: Recording,
 }
 
@@ -97,6 +112,20 @@ impl Recorder {
             event.states.push(new.clone());
             *old = new;
         }
+    }
+
+    /// Records when the node's next timer expires, if that has changed.
+    pub(crate) fn add_timer(&mut self, now: MonoTime, node: NodeId, expires: Option<MonoTime>) {
+        if self.current_timers.insert(node, expires) != Some(expires) {
+            let expires_us = expires.map(|time| time.micros);
+            self.recording.timers.push(Timer { node: node.0, at_us: now.micros, step: self.step, expires_us });
+        }
+    }
+
+    /// Records that the running script command has ended.
+    pub(crate) fn end_step(&mut self, now: MonoTime) {
+        self.recording.step_ends_us.push(now.micros);
+        self.step += 1;
     }
 
     /// Announces that the next event sends a message. A trace does not say whether a lost message was sent just now.

@@ -20,6 +20,7 @@
 mod command;
 mod file;
 mod summary;
+mod words;
 
 use std::error::Error;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -39,7 +40,7 @@ use crate::recording::Recording;
 use crate::transcript;
 use crate::world::{Survivors, World, WorldConfig};
 
-pub use command::{Command, Until};
+pub use command::{Command, Target, Until};
 pub use file::ScriptFileError;
 pub(crate) use file::{ScriptFile, Step};
 
@@ -49,8 +50,10 @@ pub enum ScriptError {
     Violation(#[from] Violation),
     #[error("there is no node {0}; use a node of the cluster")]
     NoSuchNode(u64),
-    #[error("there is no leader; choose a node with node=1")]
+    #[error("there is no leader; wait for an election, or name a node by its number")]
     NoLeader,
+    #[error("no member is running; restart a node first")]
+    NoRunningMember,
     #[error("no such message is in flight; `simulator script` without --page prints the messages that were sent")]
     NoSuchMessage,
     #[error("unknown read mode \"{0}\"; use index, lease, log or quorum")]
@@ -86,8 +89,8 @@ pub(crate) trait ScriptedWorld {
     /// Runs a command, and returns its transcript.
     fn perform(&mut self, command: &Command) -> Result<Vec<String>, ScriptError>;
 
-    /// Records the next events as those of this step. The first call starts a recording of up to `events_max` events.
-    fn record_step(&mut self, step: usize, events_max: u64);
+    /// Records the next commands, with up to `events_max` events.
+    fn record_commands(&mut self, events_max: u64);
 
     fn finish_recording(&mut self) -> Recording;
 }
@@ -100,9 +103,15 @@ pub(crate) fn new_world<P: Protocol>() -> Result<Box<dyn ScriptedWorld>, Violati
     Ok(Box::new(start::<P>(WorldConfig::default())?))
 }
 
-fn start<P: Protocol>(config: WorldConfig) -> Result<World<P>, Violation> {
+fn start<P: Protocol>(mut config: WorldConfig) -> Result<World<P>, Violation> {
+    config.commits_alone = config.commits_alone.filter(|_| P::ENGINES.iter().all(|it| it.has_flexible_quorums));
     let mut world = World::new(config)?;
     world.checks.skip(P::SKIPPED_CHECKS);
+    if let Some(node) = world.config.commits_alone {
+        // The checks would reject the first commit without a majority. They let it pass here, and fail once it is lost.
+        world.checks.set_write_quorum(world.config.write_quorum_of(node));
+        world.checks.skip(&["chosen"]);
+    }
     Ok(world)
 }
 
@@ -123,16 +132,14 @@ impl<P: Protocol> ScriptedWorld for World<P> {
             self.record_states();
             outcome
         }));
+        if let Some(recorder) = &mut self.recorder {
+            recorder.end_step(self.now);
+        }
         outcome.unwrap_or_else(|panic| Err(ScriptError::Panic(panic_text(&*panic))))
     }
 
-    fn record_step(&mut self, step: usize, events_max: u64) {
-        if self.recorder.is_none() {
-            self.start_recording(0..events_max);
-        }
-        if let Some(recorder) = &mut self.recorder {
-            recorder.step = step;
-        }
+    fn record_commands(&mut self, events_max: u64) {
+        self.start_recording(0..events_max);
     }
 
     fn finish_recording(&mut self) -> Recording {
@@ -167,6 +174,24 @@ impl Script {
             return Err(ScriptError::NoSuchMessage);
         }
         Ok(if command.is_table() { combine_tables(&outputs) } else { combine_transcripts(&outputs) })
+    }
+
+    /// Runs a script, and prints its comments, its commands and their transcripts.
+    ///
+    /// # Errors
+    /// The line number and the error of the first command that fails.
+    pub(crate) fn print(&mut self, file: &ScriptFile, print: &mut dyn FnMut(&str)) -> Result<(), (usize, ScriptError)> {
+        let comment = |lines: &[String]| lines.iter().map(|line| format!("# {line}\n")).collect::<Vec<_>>().concat();
+        print(&comment(&file.heading));
+        for step in &file.steps {
+            print(&comment(&step.comment));
+            print(&if step.is_silent { format!("> ({})\n", step.text) } else { format!("> {}\n", step.text) });
+            let transcript = self.perform(&step.command).map_err(|error| (step.line, error))?;
+            if !transcript.is_empty() && !step.is_silent {
+                print(&format!("{transcript}\n"));
+            }
+        }
+        Ok(())
     }
 }
 
@@ -205,10 +230,10 @@ fn act<P: Protocol>(world: &mut World<P>, command: &Command) -> Result<(), Scrip
             let many = (1..=count.unwrap_or(0)).map(|number| format!("k{number}"));
             let keys = keys.iter().cloned().chain(many);
             let batch: Result<Vec<Bytes>, CodecError> = keys.map(|key| put(key, *bytes)).collect();
-            world.propose_together(NodeId(*node), batch?)?;
+            world.propose_together(resolve(world, *node)?, batch?)?;
         }
         Command::Read { node, .. } => {
-            world.read(NodeId(*node), command.read_mode()?)?;
+            world.read(resolve(world, *node)?, command.read_mode()?)?;
         }
         Command::Members { voters, learner, node, version } => {
             let node = target_node(world, *node)?;
@@ -238,25 +263,48 @@ fn act<P: Protocol>(world: &mut World<P>, command: &Command) -> Result<(), Scrip
         Command::Stabilize { .. } => world.stabilize()?,
         Command::Persist { node, count } => world.persist(NodeId(*node), count.unwrap_or(usize::MAX))?,
         Command::Crash { node, keep } => {
-            let batches = world.unsynced_data(NodeId(*node)).batches;
-            world.crash(NodeId(*node), Survivors { writes: keep.unwrap_or(0), batches, incoming: true })?;
+            let node = resolve(world, *node)?;
+            let batches = world.unsynced_data(node).batches;
+            world.crash(node, Survivors { writes: keep.unwrap_or(0), batches, incoming: true })?;
         }
         Command::Restart(nodes) => nodes.iter().try_for_each(|node| world.restart(NodeId(*node)))?,
         Command::Pause(node) => world.pause(NodeId(*node)),
         Command::Resume(node) => world.resume(NodeId(*node)),
-        Command::Cut { .. } | Command::Isolate(_) => {
-            for (from, to) in command.cuts(&world.ids()) {
-                world.cut(from, to);
-            }
+        Command::Cut { .. } | Command::Isolate(_) | Command::Delay { .. } | Command::Heal => {
+            change_links(world, command)
         }
-        Command::Heal => world.restore_links(),
         Command::Cluster { .. } | Command::Status | Command::Log => {}
     }
     Ok(())
 }
 
+fn change_links<P: Protocol>(world: &mut World<P>, command: &Command) {
+    for (from, to) in command.links(&world.ids()) {
+        match command {
+            Command::Delay { ms, .. } => world.delay_link(from, to, *ms),
+            Command::Heal => world.delay_link(from, to, 0),
+            _ => world.cut(from, to),
+        }
+    }
+    if matches!(command, Command::Heal) {
+        world.restore_links();
+    }
+}
+
 fn target_node<P: Protocol>(world: &World<P>, named: Option<u64>) -> Result<NodeId, ScriptError> {
-    named.map(NodeId).or(world.leader()).ok_or(ScriptError::NoLeader)
+    resolve(world, named.map_or(Target::Leader, Target::Node))
+}
+
+fn resolve<P: Protocol>(world: &World<P>, target: Target) -> Result<NodeId, ScriptError> {
+    match target {
+        Target::Node(node) => Ok(NodeId(node)),
+        Target::Leader => world.leader().ok_or(ScriptError::NoLeader),
+        Target::Follower => {
+            let (members, leader) = (world.chosen_membership(), world.leader());
+            let running = world.ids().into_iter().filter(|node| members.contains(*node) && world.is_up(*node));
+            running.max_by_key(|node| (Some(*node) != leader, *node)).ok_or(ScriptError::NoRunningMember)
+        }
+    }
 }
 
 fn run<P: Protocol>(world: &mut World<P>, span: Duration, until: Option<Until>) -> Result<(), Violation> {

@@ -146,6 +146,8 @@ pub enum Event<M> {
     HistoryCompacted(NodeId, u64),
     /// A node applies this many entries on the fast path.
     FastPath(NodeId, usize),
+    /// The messages of a link take this many milliseconds longer than usual.
+    Delayed(NodeId, NodeId, u64),
 }
 
 /// Defines [`Counts`] from field names and their descriptions.

@@ -160,6 +160,8 @@ fn cause<P: Protocol>(event: &Event<P::Message>) -> Option<String> {
         Event::Resumed(node) => format!("{node} resumes"),
         Event::Cut(from, to) => format!("{from} → {to} is cut"),
         Event::LinkRestored(from, to) => format!("{from} → {to} is restored"),
+        Event::Delayed(from, to, 0) => format!("{from} → {to} is no longer delayed"),
+        Event::Delayed(from, to, ms) => format!("{from} → {to} is delayed by {ms} ms"),
         Event::LinksRestored => "all links are restored".into(),
         Event::FaultOccurred(kind, node) => format!("{kind}{} occurs", at(*node)),
         Event::FaultWorsened(node) => format!("the gradual fault{} doubles", at(*node)),

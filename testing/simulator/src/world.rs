@@ -74,6 +74,9 @@ pub struct WorldConfig {
     pub limits: Limits,
     pub options: EngineOptions,
     pub write_quorum: WriteQuorum,
+    /// A node that commits without waiting for other nodes, if its engine has flexible quorums. This is unsafe on
+    /// purpose: the other nodes still elect a leader by majority.
+    pub commits_alone: Option<NodeId>,
     pub links: LinkFaults,
     pub sync: SpanUs,
     /// The duration of internal work: applying entries, reading the log, gathering a batch.
@@ -113,6 +116,7 @@ impl Default for WorldConfig {
             limits: Limits::default(),
             options: EngineOptions::default(),
             write_quorum: WriteQuorum::Majority,
+            commits_alone: None,
             links: LinkFaults::default(),
             sync: SpanUs::default(),
             local: SpanUs::default(),
@@ -137,6 +141,10 @@ impl WorldConfig {
     pub fn with_window(mut self, slots: u64) -> WorldConfig {
         self.options.set(&RECONFIGURATION_WINDOW, OptionValue::Number(slots));
         self
+    }
+
+    pub(crate) fn write_quorum_of(&self, node: NodeId) -> WriteQuorum {
+        if self.commits_alone == Some(node) { WriteQuorum::from_size(Some(1)) } else { self.write_quorum }
     }
 
     pub fn all_nodes(&self) -> u64 {
@@ -253,7 +261,7 @@ impl<P: Protocol> World<P> {
             seed: self.random.next_u64(),
             timing: settings.map_or(&self.config.timing, |it| &it.timing).clone(),
             limits: self.config.limits.clone(),
-            write_quorum: settings.map_or(self.config.write_quorum, |it| it.write_quorum),
+            write_quorum: settings.map_or(self.config.write_quorum_of(id), |it| it.write_quorum),
             options: settings.map_or(&self.config.options, |it| &it.options).clone(),
             first_engine: None,
         };

@@ -47,20 +47,11 @@ fn print_transcript(file: &ScriptFile, engines: &[EngineRuns]) -> ExitCode {
         Ok(script) => script,
         Err(violation) => return report_error(&violation, ExitCode::FAILURE),
     };
-    let print = |text: &str| drop(io::stdout().write_all(text.as_bytes()));
-    let print_comment = |lines: &[String]| lines.iter().for_each(|line| print(&format!("# {line}\n")));
-    print_comment(&file.heading);
-    for step in &file.steps {
-        print_comment(&step.comment);
-        print(&if step.is_silent { format!("> ({})\n", step.text) } else { format!("> {}\n", step.text) });
-        match script.perform(&step.command) {
-            Ok(transcript) if transcript.is_empty() || step.is_silent => {}
-            Ok(transcript) => print(&format!("{transcript}\n")),
-            Err(error) => {
-                let code = if error.is_failure() { ExitCode::FAILURE } else { ExitCode::from(UNUSABLE) };
-                return report_error(&file.error_at(step.line, &error), code);
-            }
+    match script.print(file, &mut |text| drop(io::stdout().write_all(text.as_bytes()))) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err((line, error)) => {
+            let code = if error.is_failure() { ExitCode::FAILURE } else { ExitCode::from(UNUSABLE) };
+            report_error(&file.error_at(line, &error), code)
         }
     }
-    ExitCode::SUCCESS
 }

@@ -6,7 +6,13 @@ use super::EngineRun;
 use crate::schedule::Case;
 
 /// Everything before the data.
-const HEAD: &str = concat!(include_str!("page.html"), "<style>\n", include_str!("page.css"), "</style>\n");
+const HEAD: &str = concat!(
+    include_str!("page.html"),
+    include_str!("diagram.html"),
+    "<style>\n",
+    include_str!("page.css"),
+    "</style>\n",
+);
 
 /// Everything after the data.
 const SCRIPTS: &str = concat!(
@@ -18,6 +24,7 @@ const SCRIPTS: &str = concat!(
     include_str!("layout.js"),
     include_str!("timelines.js"),
     include_str!("panels.js"),
+    include_str!("diagram.js"),
     include_str!("page.js"),
     "</script>\n",
 );
@@ -35,7 +42,11 @@ pub(super) struct Outline {
 
 #[derive(Debug, Serialize)]
 pub(super) struct OutlineStep {
+    /// The line number in the script, from 1.
+    pub(super) line: usize,
     pub(super) command: String,
+    /// What the command does, for a reader who does not know the script language.
+    pub(super) words: String,
     pub(super) caption: String,
 }
 
@@ -48,7 +59,7 @@ impl Outline {
             introduction: introduction.to_owned(),
             is_seed: true,
             setup: Vec::new(),
-            steps: vec![OutlineStep { command: case.flags(), caption: String::new() }],
+            steps: vec![OutlineStep { line: 0, command: case.flags(), words: case.flags(), caption: String::new() }],
         }
     }
 }
@@ -56,8 +67,5 @@ impl Outline {
 pub(super) fn render(outline: &Outline, runs: &[EngineRun]) -> Result<String, serde_json::Error> {
     // Without a `<`, no text can end the script element.
     let json = serde_json::to_string(&(outline, runs))?.replace('<', "\\u003c");
-    // One line for each event and message keeps the differences between committed pages readable. A quote inside a
-    // string is escaped, so these patterns match only the start of an object.
-    let json = json.replace("{\"at_us\"", "\n{\"at_us\"").replace("{\"from\"", "\n{\"from\"");
     Ok(format!("{HEAD}<script type=\"application/json\" id=\"data\">\n{json}\n</script>\n{SCRIPTS}"))
 }

@@ -150,6 +150,17 @@ function layOut(outline, runs) {
   return runs.some((run) => run.failure) ? row : row - 1;
 }
 
+/** Groups a script's steps into parts. A part is a comment with the commands that follow it. */
+function partsOf({ steps }) {
+  const parts = [];
+  const hasCaptions = steps.some((step) => step.caption);
+  for (const step of steps) {
+    if (step.caption || !hasCaptions || parts.length === 0) parts.push({ caption: step.caption || step.words });
+    parts.at(-1).lastStep = step;
+  }
+  return parts;
+}
+
 /** Returns the nodes' states after a row. */
 function statesAt(run, row) {
   const states = new Map(run.nodes.map((state) => [state.id, state]));

@@ -5,6 +5,14 @@ const HUES = [215, 28, 285, 165, 335, 75];
 /** The logs show this many indexes, up to the end of the longest log. */
 const INDEXES_MAX = 24;
 
+const ENGINE_TITLES = new Map([
+  ["raft", "Raft"],
+  ["paxos", "Multi-Paxos"],
+  ["quepaxa", "QuePaxa"],
+  ["switch", "The engines in turn"],
+]);
+
+const titleOf = (engine) => ENGINE_TITLES.get(engine) ?? engine;
 const formatCount = (count) => count.toLocaleString("en");
 
 function showHeads(heads, states, xOf) {
@@ -32,11 +40,10 @@ function showEvents(list, { run, select }, row) {
     });
 }
 
-/** Returns a function from a ballot to its hue, which is the same in all engines. */
-function huesOf(runs) {
-  const states = runs.flatMap((run) => [...run.nodes, ...run.events.flatMap((event) => event.states ?? [])]);
-  const ballots = [...new Set(states.flatMap((state) => state.log.map(([, ballot]) => ballot)))];
-  return (ballot) => HUES[ballots.indexOf(ballot) % HUES.length];
+/** Returns the hue of a ballot. It depends on nothing else, so it is the same in all engines and after each action. */
+function hueOf(ballot = "") {
+  const [node = 0, round = 0, era = 0] = (ballot.match(/\d+/g) ?? []).map(Number).reverse();
+  return HUES[(round + 2 * node + 3 * era + 3) % HUES.length];
 }
 
 const lastIndexOf = (state) => state.log.at(-1)?.[0] ?? state.base;
@@ -53,7 +60,7 @@ function cellOf(state, index) {
   return isHole ? { className: "hole", value: "hole" } : { className: "absent" };
 }
 
-function showLogs(logs, states, hueOf) {
+function showLogs(logs, states) {
   const last = Math.max(1, ...states.map(lastIndexOf));
   const first = Math.max(1, last - INDEXES_MAX + 1);
   const indexes = Array.from({ length: last - first + 1 }, (_, place) => first + place);

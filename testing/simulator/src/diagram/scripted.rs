@@ -1,7 +1,9 @@
 //! Runs a script for a page, and turns its comments into captions.
 
-use super::EngineRun;
+use consensus_api::EngineName;
+
 use super::html::{Outline, OutlineStep};
+use super::{EngineRun, PageError};
 use crate::recording::Recording;
 use crate::script::{Command, NewWorld, ScriptError, ScriptFile, ScriptFileError, Step};
 
@@ -25,8 +27,8 @@ pub(super) fn run(file: &ScriptFile, engine: String, new_world: NewWorld) -> Res
         Err(violation) => return Ok(EngineRun { failure: Some(violation.to_string()), ..run }),
     };
     for (place, step) in file.steps.iter().enumerate() {
-        if let Some(number) = place.checked_sub(setup.len()) {
-            world.record_step(number, EVENTS_MAX);
+        if place == setup.len() {
+            world.record_commands(EVENTS_MAX);
         }
         match world.perform(&step.command) {
             Ok(lines) if lines.is_empty() && step.command.needs_messages() => run.unmatched_lines.push(step.line),
@@ -40,6 +42,14 @@ pub(super) fn run(file: &ScriptFile, engine: String, new_world: NewWorld) -> Res
     }
     run.recording = world.finish_recording();
     Ok(run)
+}
+
+/// Runs a script with these engines, and returns the data of its page.
+pub(crate) fn data_of_script(file: &ScriptFile, engines: &[(EngineName, NewWorld)]) -> Result<String, PageError> {
+    let runs = engines.iter().map(|(engine, new_world)| run(file, engine.to_string(), *new_world));
+    let runs = runs.collect::<Result<Vec<_>, _>>()?;
+    check_matches(file, &runs)?;
+    Ok(serde_json::to_string(&(outline(file), runs))?)
 }
 
 /// Checks that each command that needs a message has found one with some engine.
@@ -56,7 +66,12 @@ pub(super) fn outline(file: &ScriptFile) -> Outline {
         [title, gap, rest @ ..] if gap.is_empty() => (title.clone(), rest.join(" ")),
         all => (name, all.join(" ")),
     };
-    let describe = |step: &Step| OutlineStep { command: step.text.clone(), caption: step.comment.join(" ") };
+    let describe = |step: &Step| OutlineStep {
+        line: step.line,
+        command: step.text.clone(),
+        words: step.command.in_words(),
+        caption: step.comment.join(" "),
+    };
     let (setup, drawn) = split(file);
     let (setup, steps) = (setup.iter().map(describe).collect(), drawn.iter().map(describe).collect());
     Outline { title, introduction, is_seed: false, setup, steps }

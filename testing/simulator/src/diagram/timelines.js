@@ -12,6 +12,10 @@ const nameOf = (message) => message.text.split(" ")[0];
 const isRejection = (message) => / (rejected|conflict)\b/.test(message.text);
 const formatTime = (us) => `${Number((us / 1000).toFixed(us < 1e5 ? 2 : 1))} ms`;
 
+function purposeOf({ purpose, isElection }) {
+  return purpose === "vote" || (isElection && purpose === "other") ? "election" : purpose;
+}
+
 /** Returns the possible labels of an arrow, from the most informative: "Append a b", and then "Append". */
 function labelsOf(message) {
   const name = nameOf(message);
@@ -41,11 +45,11 @@ function drawBands(svg, { outline, run, lastRow, widthPx }) {
   const notes = run.moments.filter((moment) => moment.node === null && !moment.isHidden);
   const noteText = ({ events }) => events[0].text + (events.length > 1 ? `, and ${events.length - 1} more` : "");
   const bands = [
-    ...outline.steps.map(({ row, command }) => ({ row, text: command, kind: "command" })),
+    ...outline.steps.map(({ row, words }) => ({ row, text: words, kind: "command" })),
     ...notes.map((moment) => ({ row: moment.row, text: noteText(moment), kind: moment.kind })),
     ...(run.failure ? [{ row: lastRow, text: run.failure, kind: "violation" }] : []),
   ];
-  const charactersMax = Math.floor((widthPx - 16) / 6.7);
+  const charactersMax = Math.floor((widthPx - 16) / CHARACTER_PX);
   const groups = appendAll(svg, "g", bands, (band) => `band timed ${band.kind}`);
   groups.append("rect").attr("y", (band) => yOf(band.row) - 8).attr("width", widthPx).attr("height", 16);
   groups.append("text").attr("x", 8).attr("y", (band) => yOf(band.row))
@@ -78,8 +82,7 @@ function arrowsOf(message, xOf) {
   const { sent, from, to } = message;
   const ends = message.ends.length > 0 ? message.ends : [{ loss: message.loss }];
   const gapPx = Math.abs(xOf(2) - xOf(1));
-  const isElection = message.purpose === "vote" || (message.isElection && message.purpose === "other");
-  const purpose = isElection ? "election" : message.purpose;
+  const purpose = purposeOf(message);
   return ends.map(({ moment, loss }) => {
     const row = sent?.row ?? moment.row - 1;
     const [x1, y1, x2, y2] = [xOf(from), yOf(row), xOf(to), yOf(moment?.row ?? row + 0.8)];

@@ -1,6 +1,6 @@
 //! An event of a recording: the node at which it happens, and how a diagram marks it.
 
-use consensus_api::{MonoTime, NodeId};
+use consensus_api::{MonoTime, NodeId, RequestId};
 use serde::Serialize;
 
 use super::NodeState;
@@ -23,6 +23,9 @@ pub(super) struct RecordedEvent {
     /// A few words for the diagram: the request, the fault, or why the message was lost.
     #[serde(skip_serializing_if = "String::is_empty")]
     label: String,
+    /// The id of the request that the event submits or completes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    request: Option<String>,
     /// The position of the event's message in the recording.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) message: Option<usize>,
@@ -56,8 +59,22 @@ impl RecordedEvent {
             Kind::Receive => (true, String::new()),
             _ => transcript::line::<P>(event),
         };
-        let node = node.map(|node| node.0);
-        RecordedEvent { at_us: at.micros, step, node, kind, is_cause, text, label, message: None, states: Vec::new() }
+        let (at_us, node, request) = (at.micros, node.map(|node| node.0), request_of(event).map(|id| id.to_string()));
+        RecordedEvent { at_us, step, node, kind, is_cause, text, label, request, message: None, states: Vec::new() }
+    }
+}
+
+fn request_of<M>(event: &Event<M>) -> Option<RequestId> {
+    match event {
+        Event::Proposed(id, _)
+        | Event::ReadRequested(id, _)
+        | Event::MembershipRequested(id, _)
+        | Event::TransferRequested(id, _)
+        | Event::SwitchRequested(id, _)
+        | Event::Acknowledged(id, _)
+        | Event::ReadServed(id, ..) => Some(*id),
+        Event::Rejected(rejected) => Some(rejected.id),
+        _ => None,
     }
 }
 
@@ -90,7 +107,9 @@ fn classify<M>(event: &Event<M>) -> (Kind, Option<NodeId>, String) {
         Event::Restarted(node, _) => at(Kind::Recovery, node, "restart"),
         Event::Resumed(node) => at(Kind::Recovery, node, "resume"),
         Event::SnapshotInstalled(node, _) => at(Kind::Recovery, node, "snapshot"),
-        Event::Cut(..) | Event::LinkRestored(..) | Event::LinksRestored => (Kind::Link, None, String::new()),
+        Event::Cut(..) | Event::Delayed(..) | Event::LinkRestored(..) | Event::LinksRestored => {
+            (Kind::Link, None, String::new())
+        }
         Event::FaultOccurred(..) | Event::FaultWorsened(_) | Event::ResidualFault(..) => {
             (Kind::Fault, None, String::new())
         }

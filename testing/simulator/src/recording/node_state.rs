@@ -22,6 +22,10 @@ pub(crate) struct NodeState {
     members: Option<String>,
     /// The nodes to which this node's link is cut.
     pub(crate) cut_to: Vec<u64>,
+    /// The nodes to which this node's link is slower than usual.
+    pub(crate) slow_to: Vec<u64>,
+    /// The engine that the node runs, which changes with a switch. It is `None` while the node is down.
+    pub(crate) engine: Option<String>,
     /// The last trimmed index.
     base: u64,
     /// The first index that `log` covers. A later index without an entry is a hole.
@@ -60,6 +64,8 @@ impl NodeState {
             commit: status.map(|status| status.commit_index.0),
             members: status.map(|status| describe::members(&status.membership)),
             cut_to: Vec::new(),
+            slow_to: Vec::new(),
+            engine: None,
             base,
             first,
             log: (first..=last).filter_map(entry).collect(),

@@ -363,6 +363,7 @@ impl Knobs {
             checks_store: self.has_service_workload,
             corrupt_chunks_permille: self.corrupt_chunks_permille,
             unguarded: self.unguarded,
+            commits_alone: None,
             trace_max,
         }
     }

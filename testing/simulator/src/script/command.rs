@@ -38,7 +38,29 @@ impl FromStr for Until {
     }
 }
 
+/// The node of a command. After an election, only a role names the same kind of node in every engine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Target {
+    Node(u64),
+    Leader,
+    /// The running member with the highest id that is not the leader, or else the leader.
+    Follower,
+}
+
+impl FromStr for Target {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Target, &'static str> {
+        match text {
+            "leader" => Ok(Target::Leader),
+            "follower" => Ok(Target::Follower),
+            _ => text.parse().map(Target::Node).map_err(|_| "use a node's number, leader or follower"),
+        }
+    }
+}
+
 #[derive(Clone, Debug, goldenscript::Command)]
+#[allow(clippy::large_enum_variant, reason = "a script has few commands")]
 pub enum Command {
     /// Starts a new cluster: `cluster nodes=5 pre_vote=false`.
     Cluster {
@@ -85,6 +107,9 @@ pub enum Command {
         /// The seed of the election timeouts. Default: 1.
         #[arg(key)]
         seed: Option<u64>,
+        /// A node that commits without waiting for a majority, which is unsafe.
+        #[arg(key)]
+        commits_alone: Option<u64>,
     },
     /// Ticks these nodes: `tick 1 2`.
     Tick(Vec<u64>),
@@ -104,7 +129,7 @@ pub enum Command {
     Campaign(Vec<u64>),
     /// Proposes writes to keys at a node, in one batch: `propose 1 a b` or `propose 1 count=1000`.
     Propose {
-        node: u64,
+        node: Target,
         #[arg(pos, many, optional)]
         keys: Vec<String>,
         #[arg(key)]
@@ -115,7 +140,7 @@ pub enum Command {
     },
     /// Requests a read at a node: `read 2` or `read 2 mode=lease`.
     Read {
-        node: u64,
+        node: Target,
         /// `index`, `lease`, `log` or `quorum`. Default: `index`.
         #[arg(key)]
         mode: Option<String>,
@@ -196,7 +221,7 @@ pub enum Command {
     },
     /// Crashes a node; the oldest `keep` pending writes survive, by default none: `crash 1 keep=1`.
     Crash {
-        node: u64,
+        node: Target,
         #[arg(key)]
         keep: Option<usize>,
     },
@@ -218,6 +243,12 @@ pub enum Command {
     },
     /// Cuts all links of a node: `isolate 1`.
     Isolate(u64),
+    /// Delays the messages among these nodes by further milliseconds: `delay 1 2 ms=40`.
+    Delay {
+        between: Vec<u64>,
+        #[arg(key)]
+        ms: u64,
+    },
     /// Restores all links.
     Heal,
     Status,
@@ -242,6 +273,7 @@ impl Command {
             sync_ms,
             entry_cpu_us,
             seed,
+            commits_alone,
         } = self
         else {
             return None;
@@ -268,6 +300,7 @@ impl Command {
         config.links.bytes_per_second = link_bytes_per_ms.map(|bytes| bytes * 1000);
         config.cpu.per_record = Duration::from_micros(entry_cpu_us.unwrap_or(0));
         config.seed = seed.unwrap_or(config.seed);
+        config.commits_alone = commits_alone.map(NodeId);
         let limits = &mut config.limits;
         limits.cache_bytes_max = window_bytes.unwrap_or(limits.cache_bytes_max);
         limits.message_bytes_max = message_bytes.unwrap_or(limits.message_bytes_max);
@@ -290,10 +323,12 @@ impl Command {
                 link_bytes_per_ms,
                 sync_ms,
                 entry_cpu_us,
+                commits_alone,
                 ..
             } => {
                 check("nodes", *nodes, 1, 9)?;
                 check("spare_nodes", *spare_nodes, 0, 9)?;
+                check("commits_alone", *commits_alone, 1, nodes.unwrap_or(3))?;
                 check("window", *window, 1, 1 << 20)?;
                 check("hedging_us", *hedging_us, 0, 60_000_000)?;
                 check("link_ms", *link_ms, 0, 1000)?;
@@ -302,6 +337,7 @@ impl Command {
                 check("sync_ms", *sync_ms, 0, DURATION_MS_MAX)
             }
             Command::Elapse(ms) | Command::Run { ms, .. } => check("the time in ms", Some(*ms), 0, DURATION_MS_MAX),
+            Command::Delay { ms, .. } => check("ms", Some(*ms), 0, 1000),
             Command::Propose { count, bytes, .. } => {
                 check("count", *count, 0, 100_000)?;
                 // One command proposes at most 256 MiB.
@@ -340,10 +376,11 @@ impl Command {
     pub(super) fn nodes(&self) -> Vec<u64> {
         match self {
             Command::Tick(nodes) | Command::Campaign(nodes) | Command::Restart(nodes) => nodes.clone(),
-            Command::Propose { node, .. }
+            Command::Delay { between, .. } => between.clone(),
+            Command::Propose { node: Target::Node(node), .. }
             | Command::Persist { node, .. }
-            | Command::Crash { node, .. }
-            | Command::Read { node, .. }
+            | Command::Crash { node: Target::Node(node), .. }
+            | Command::Read { node: Target::Node(node), .. }
             | Command::Pause(node)
             | Command::Resume(node)
             | Command::Isolate(node) => vec![*node],
@@ -375,14 +412,18 @@ impl Command {
         }
     }
 
-    pub(super) fn cuts(&self, all: &[NodeId]) -> Vec<(NodeId, NodeId)> {
+    /// Returns the directed links that the command changes.
+    pub(super) fn links(&self, all: &[NodeId]) -> Vec<(NodeId, NodeId)> {
         let mut links = Vec::new();
         for from in all {
             for to in all.iter().filter(|to| *to != from) {
                 let is_selected = match self {
                     Command::Isolate(node) => from.0 == *node || to.0 == *node,
                     Command::Cut { from: Some(one), to: Some(other), .. } => (from.0, to.0) == (*one, *other),
-                    Command::Cut { between, .. } => between.contains(&from.0) && between.contains(&to.0),
+                    Command::Heal => true,
+                    Command::Cut { between, .. } | Command::Delay { between, .. } => {
+                        between.contains(&from.0) && between.contains(&to.0)
+                    }
                     _ => false,
                 };
                 if is_selected {

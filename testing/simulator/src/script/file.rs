@@ -47,7 +47,11 @@ pub(crate) struct Step {
 impl ScriptFile {
     pub(crate) fn read(path: &Path) -> Result<ScriptFile, ScriptFileError> {
         let unreadable = |source| ScriptFileError::Unreadable { path: path.to_owned(), source };
-        let text = fs::read_to_string(path).map_err(unreadable)?;
+        ScriptFile::parse(path, &fs::read_to_string(path).map_err(unreadable)?)
+    }
+
+    /// Parses the text of a script. Errors name the script by `path`.
+    pub(crate) fn parse(path: &Path, text: &str) -> Result<ScriptFile, ScriptFileError> {
         let heading: Vec<String> = text.lines().map_while(comment_text).collect();
         let mut lines = (1..).zip(text.lines().map(str::trim)).skip(heading.len());
         let mut file = ScriptFile { path: path.to_owned(), heading, steps: Vec::new() };

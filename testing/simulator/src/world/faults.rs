@@ -1,14 +1,20 @@
 //! Single faults: crashes, restarts, pauses, cut links, and lost, duplicated or delayed packets.
 
+use std::time::Duration;
+
 use consensus_api::{LogIndex, LogStore, NodeId, Write};
 
 use crate::checks::Violation;
 use crate::disk::WriteOutcome;
+use crate::network::Impairment;
 use crate::protocol::Protocol;
 use crate::trace::{DropReason, Event, Packet};
 use crate::world::World;
 use crate::world::event_queue::{QueueKey, Task};
 use crate::world::node::SimulatedNode;
+
+/// The number of the impairment that [`World::delay_link`] sets. No planned fault has this number.
+const DELAY_NUMBER: u64 = u64::MAX;
 
 /// The unsynced data that survives a crash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -123,6 +129,16 @@ impl<P: Protocol> World<P> {
         if self.network.restore_link(from, to) {
             self.record(Event::LinkRestored(from, to));
         }
+    }
+
+    /// Adds milliseconds to the usual delay of a link in one direction. Zero restores the usual delay.
+    pub(crate) fn delay_link(&mut self, from: NodeId, to: NodeId, ms: u64) {
+        match ms {
+            0 if !self.network.is_slow(from, to) => return,
+            0 => self.network.end_impairment((from, to), DELAY_NUMBER),
+            _ => self.network.impair((from, to), DELAY_NUMBER, Impairment::Delay(Duration::from_millis(ms))),
+        }
+        self.record(Event::Delayed(from, to, ms));
     }
 
     /// Removes one clog of a link. When all are removed, the held packets arrive at once.

@@ -42,17 +42,24 @@ impl<P: Protocol> World<P> {
     fn add_states(&mut self) {
         let states = self.nodes.values().map(|node| self.state_of(node)).collect();
         let last_committed = self.last_committed();
-        if let Some(recorder) = &mut self.recorder {
-            recorder.add_states(self.now, last_committed, states);
+        let Some(recorder) = &mut self.recorder else { return };
+        recorder.add_states(self.now, last_committed, states);
+        // A node's timers are unknown until it has dispatched its effects.
+        let is_settled = |node: &&SimulatedNode<P>| node.process.as_ref().is_none_or(|it| !it.has_pending_effects);
+        for node in self.nodes.values().filter(is_settled) {
+            recorder.add_timer(self.now, node.id, node.timer_expires_at());
         }
     }
 
     fn state_of(&self, node: &SimulatedNode<P>) -> NodeState {
         let no_writes = VecDeque::new();
         let pending = node.process.as_ref().map_or(&no_writes, |process| &process.writes);
-        let mut state = NodeState::new(node.id, node.status().as_ref(), &node.disk, pending);
+        let status = node.status();
+        let mut state = NodeState::new(node.id, status.as_ref(), &node.disk, pending);
+        state.engine = status.map(|status| P::ENGINES.in_era(status.ballot.era()).name.to_string());
         state.is_paused = node.process.as_ref().is_some_and(|process| process.paused);
         state.cut_to = self.nodes.keys().filter(|to| self.network.is_cut(node.id, **to)).map(|to| to.0).collect();
+        state.slow_to = self.nodes.keys().filter(|to| self.network.is_slow(node.id, **to)).map(|to| to.0).collect();
         state
     }
 }

@@ -1,0 +1,72 @@
+//! The engines of a playground. The page in `testing/playground` sends them the text of a script after each action of
+//! its visitor, and plays the recording. Nothing is kept between two scripts.
+
+use std::path::Path;
+
+use consensus_api::EngineName;
+use engine_multipaxos::MultiPaxos;
+use engine_quepaxa::QuePaxa;
+use engine_raft::Raft;
+
+use crate::diagram::{PageError, data_of_script};
+use crate::protocol::{Protocol, Switching};
+use crate::script::{NewWorld, Script, ScriptFile, ScriptFileError, new_world};
+
+/// Engines that run scripts side by side.
+#[derive(Clone, Debug, Default)]
+pub struct Playground {
+    engines: Vec<(EngineName, NewWorld)>,
+    /// The engines that can switch. Only they run a script with a `switch` command.
+    switching: Vec<(EngineName, NewWorld)>,
+}
+
+impl Playground {
+    /// Returns the engines that `simulator script` runs by default.
+    pub fn built_in() -> Playground {
+        Playground::default().engine::<Raft>().engine::<MultiPaxos>().engine::<QuePaxa>().engine::<Switching>()
+    }
+
+    /// Adds an engine.
+    #[must_use]
+    pub fn engine<P: Protocol>(mut self) -> Playground {
+        let list = if P::can_switch() { &mut self.switching } else { &mut self.engines };
+        list.push((P::label(), new_world::<P>));
+        self
+    }
+
+    /// Runs a script, and returns the JSON that a [`Page`](crate::diagram::Page) of the script holds. A violation is
+    /// not an error: the recording ends with it.
+    ///
+    /// # Errors
+    /// [`PageError::Script`] if the script is invalid, and [`PageError::NoEngine`] if there is no engine.
+    pub fn record(&self, script: &str) -> Result<String, PageError> {
+        let file = parse(script)?;
+        data_of_script(&file, self.engines_for(&file)?)
+    }
+
+    /// Runs a script, and returns what `simulator script` prints. If a command fails, the last line is its error.
+    ///
+    /// # Errors
+    /// [`PageError::Script`] if the script cannot be parsed, and [`PageError::NoEngine`] if there is no engine.
+    pub fn transcript(&self, script: &str) -> Result<String, PageError> {
+        let file = parse(script)?;
+        let worlds = self.engines_for(&file)?.iter().map(|(_, new_world)| *new_world);
+        let mut script = Script::of(worlds).map_err(|violation| file.error_at(1, &violation))?;
+        let mut transcript = String::new();
+        if let Err((line, error)) = script.print(&file, &mut |text| transcript.push_str(text)) {
+            transcript.push_str(&format!("error: {}\n", file.error_at(line, &error)));
+        }
+        Ok(transcript)
+    }
+
+    fn engines_for(&self, file: &ScriptFile) -> Result<&[(EngineName, NewWorld)], PageError> {
+        // An engine that cannot switch rejects the command with an error that says so.
+        let is_switching = (file.switches() || self.engines.is_empty()) && !self.switching.is_empty();
+        let engines = if is_switching { &self.switching } else { &self.engines };
+        if engines.is_empty() { Err(PageError::NoEngine) } else { Ok(engines) }
+    }
+}
+
+fn parse(script: &str) -> Result<ScriptFile, ScriptFileError> {
+    ScriptFile::parse(Path::new("script"), script)
+}
