@@ -8,6 +8,9 @@ CARGO ?= cargo
 # The simulator script that `make diagram` draws.
 SCRIPT ?= docs/tour/election
 
+# For `make playground`: the folder of a crate with your own engine.
+CRATE ?=
+
 # How many seeds `make sim` runs with each engine. It then runs a fifth as many seeds of the profile `service`.
 SEEDS ?= 5000
 
@@ -86,11 +89,12 @@ PURE = $(addprefix quorate-,consensus-api engine-core engine-raft engine-multipa
 # The packages of the library.
 LIBRARY = quorate $(filter quorate-%,$(PURE)) quorate-metrics quorate-storage-rocks quorate-transport-quic
 
-.PHONY: help demo diagram cluster test test-long check build lint advisories mutants bench compare compare-etcd simulate fit site sim soak soak-long overload schemathesis switch deps
+.PHONY: help demo diagram playground cluster test test-long check build lint advisories mutants bench compare compare-etcd simulate fit site sim soak soak-long overload schemathesis switch deps
 
 help:
 	@echo "make demo [ENGINE=raft|paxos|quepaxa] [NODES=3]   a local cluster with its data in memory; a short build without RocksDB"
 	@echo "make diagram [SCRIPT=docs/tour/election]   draw the messages of every engine in target/diagram.html"
+	@echo "make playground [CRATE=folder]   rebuild docs/playground/index.html, or build a page with your own engine; needs Rust's WebAssembly target"
 	@echo "make cluster [ENGINE=raft|paxos|quepaxa] [NODES=3]   build and run a local cluster with its data on disk"
 	@echo "make check     test the engines, the simulator, the state machine and the service core; needs no RocksDB"
 	@echo "make test      test every feature with every engine"
@@ -139,6 +143,10 @@ diagram:
 	$(BUILD_DEMO) --bin simulator
 	target/demo/simulator script $(SCRIPT) --page target/diagram.html
 	@echo "Open file://$(CURDIR)/target/diagram.html in a browser."
+
+# testing/playground/README.md.
+playground:
+	CARGO='$(CARGO)' testing/playground/build.py $(CRATE:%=--crate '%') $(FLAGS)
 
 cluster: deps
 	$(BUILD) --bin kv-service --bin greeting

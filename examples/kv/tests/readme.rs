@@ -118,6 +118,7 @@ fn the_readmes_commands_work_in_order() {
     let cluster = start_cluster(demo[0], directory.path());
     let printed = run(use_demo, directory.path());
     assert!(printed.contains(" is killed") && printed.contains("hello again"), "{printed}");
+    run(&["make diagram"], directory.path());
     let diagram = std::fs::read_to_string(directory.path().join("target/diagram.html")).unwrap();
     assert!(diagram.contains("raft") && diagram.contains("paxos"));
     drop(cluster);

@@ -43,6 +43,17 @@ impl Browser {
         self.command("url", json!({"url": url})).await;
     }
 
+    pub async fn reload(&self) {
+        self.command("refresh", json!({})).await;
+    }
+
+    /// Clicks the first element that an XPath selects, as a mouse does. A hidden or covered element fails the test.
+    pub async fn click(&self, xpath: &str) {
+        let found = self.command("element", json!({"using": "xpath", "value": xpath})).await;
+        let element = found.as_object().unwrap().values().next().unwrap().as_str().unwrap();
+        self.command(&format!("element/{element}/click"), json!({})).await;
+    }
+
     /// Emulates the width, because a window cannot be as narrow as a phone.
     pub async fn set_width(&self, width_px: u32) {
         let screen = json!({"width": width_px, "height": 900, "deviceScaleFactor": 1, "mobile": false});

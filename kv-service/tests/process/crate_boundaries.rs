@@ -109,6 +109,7 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
         &["consensus-api", "engine-core", "engine-raft", "engine-multipaxos", "engine-quepaxa", "simulator"],
         &["rocksdb", "quinn"],
     ),
+    ("playground", &["simulator"], &["rocksdb", "quinn"]),
     ("mutants", &[], &["tokio", "rocksdb", "quinn"]),
     (
         "simulator",

@@ -1,8 +1,10 @@
-//! The simulator's message diagrams in a real browser. The simulator's tests check that the tour's pages are current.
+//! The simulator's message diagrams in a real browser.
 
 use serde_json::{Value, json};
+use tempfile::TempDir;
 
 use crate::browser::Browser;
+use crate::playground::{simulator_script, tour};
 
 /// The page does not scroll sideways, and every text of a diagram is inside its section.
 const FITS: &str = "document.documentElement.scrollWidth <= innerWidth && all('section svg text, .head')
@@ -28,7 +30,10 @@ const FIELDS: &str = "all('.message.lost')[0].dispatchEvent(new MouseEvent('clic
     return all('.fields')[0].innerText";
 
 async fn open(browser: &Browser, name: &str) {
-    browser.open(&format!("file://{}/../docs/tour/{name}.html", env!("CARGO_MANIFEST_DIR"))).await;
+    let folder = TempDir::new().unwrap();
+    let page = folder.path().join("page.html").display().to_string();
+    simulator_script(&tour().join(name), &["--page", &page]);
+    browser.open(&format!("file://{page}")).await;
 }
 
 /// One test for all checks, because Chromium takes seconds to start.

@@ -96,6 +96,7 @@ mod old_cluster;
 mod old_copies;
 mod other_authority;
 mod other_format;
+mod playground;
 mod priority;
 mod quota;
 mod rolling_restart;

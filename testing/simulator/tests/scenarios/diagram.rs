@@ -1,12 +1,8 @@
-//! Message diagrams: the data of a page, the command line, and the pages of the tour. To update the tour's pages:
-//!
-//! ```console
-//! $ UPDATE_GOLDENFILES=1 cargo test --release -p simulator --test scenarios golden
-//! ```
+//! Message diagrams: the data of a page, and the command line.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::{env, fs};
 
 use engine_multipaxos::MultiPaxos;
 use engine_raft::Raft;
@@ -14,12 +10,12 @@ use serde_json::{Value, json};
 use simulator::diagram::{Page, PageError};
 use simulator::{Case, Profile, run_case};
 
-fn docs() -> PathBuf {
+pub(crate) fn docs() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs")
 }
 
 /// Runs the program in a new folder with this `script`. Returns its exit code, its output and its `page.html`.
-fn simulator(script: &str, arguments: &[&str]) -> (i32, String, String) {
+pub(crate) fn simulator(script: &str, arguments: &[&str]) -> (i32, String, String) {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("script"), script).unwrap();
     let output = Command::new(env!("CARGO_BIN_EXE_simulator")).args(arguments).current_dir(&folder).output().unwrap();
@@ -43,7 +39,7 @@ fn runs_of_tour(name: &str) -> Vec<Value> {
     data_of(&page_of(&fs::read_to_string(docs().join("tour").join(name)).unwrap())).1
 }
 
-fn events(run: &Value) -> impl Iterator<Item = &Value> {
+pub(crate) fn events(run: &Value) -> impl Iterator<Item = &Value> {
     run["events"].as_array().unwrap().iter()
 }
 
@@ -52,24 +48,6 @@ fn logs(run: &Value, node: u64) -> Vec<&Value> {
     let changed = events(run).filter_map(|event| event["states"].as_array()).flatten();
     let states = run["nodes"].as_array().unwrap().iter().chain(changed);
     states.filter(|state| state["id"] == node).map(|state| &state["log"]).collect()
-}
-
-#[test]
-fn the_tour_has_the_golden_page_of_each_script() {
-    let tour = fs::read_to_string(docs().join("tour.md")).unwrap();
-    let files = fs::read_dir(docs().join("tour")).unwrap().map(|entry| entry.unwrap().path());
-    let scripts: Vec<PathBuf> = files.filter(|path| path.extension().is_none()).collect();
-    assert_eq!(scripts.len(), tour.matches(".html) ·").count(), "docs/tour.md must link each page once");
-    for script in scripts {
-        let (page, path) = (page_of(&fs::read_to_string(&script).unwrap()), script.with_extension("html"));
-        if env::var("UPDATE_GOLDENFILES").is_ok_and(|value| value == "1") {
-            fs::write(&path, &page).unwrap();
-        }
-        let name = path.file_name().unwrap().display();
-        assert!(tour.contains(&format!("(tour/{name})")), "docs/tour.md does not link {name}");
-        let is_current = fs::read_to_string(&path).is_ok_and(|committed| committed == page);
-        assert!(is_current, "docs/tour/{name} is outdated; run this test with UPDATE_GOLDENFILES=1");
-    }
 }
 
 #[test]

@@ -58,6 +58,7 @@ mod membership;
 mod model;
 mod named_values;
 mod placement;
+mod playground;
 mod random_schedules;
 mod reads_and_clients;
 mod service;
