@@ -137,7 +137,7 @@ build: deps
 
 demo:
 	$(BUILD_DEMO) --bin kv-service
-	target/demo/kv-service cluster --engine $(ENGINE) --nodes $(NODES) --store memory
+	target/demo/kv-service cluster --engine $(ENGINE) --nodes $(NODES) --store memory --relay --output target/demo.log
 
 diagram:
 	$(BUILD_DEMO) --bin simulator

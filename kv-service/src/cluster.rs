@@ -15,6 +15,7 @@ mod processes;
 mod relay;
 mod welcome;
 
+use std::fs::File;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -23,6 +24,7 @@ use anstyle::AnsiColor;
 use clap::Args;
 use kv_cli::commands::output::paint;
 use kv_cli::stop::Stop;
+use kv_relay::Relay;
 use tokio::sync::mpsc;
 
 use crate::engines;
@@ -75,6 +77,9 @@ pub(crate) struct ClusterArgs {
     /// The seed of the relay's losses and delays
     #[arg(long, value_name = "NUMBER", default_value_t = 1, requires = "relay")]
     relay_seed: u64,
+    /// Write the list of commands and the nodes' logs to this file, which is replaced, and print only a short welcome
+    #[arg(long, value_name = "FILE")]
+    output: Option<PathBuf>,
     #[command(flatten)]
     node_flags: NodeFlags,
 }
@@ -107,7 +112,11 @@ struct Cluster {
     base_port: u16,
     /// The latest process of each node.
     processes: Vec<Process>,
+    /// The relay is dropped, and so stopped, after the nodes.
+    relay: Option<Relay>,
     output: OutputSender,
+    /// The file of `--output`.
+    output_file: Option<File>,
     is_stopping: bool,
 }
 
@@ -132,17 +141,25 @@ pub(crate) async fn run(arguments: ClusterArgs) -> Result<(), ServiceError> {
     let base_port = nodes.base_port(&arguments);
     let (request_sender, requests) = mpsc::channel(1);
     let _server = control::Server::start(base_port, nodes.nodes.clone(), request_sender).await?;
-    // The relay is dropped, and so stopped, after the nodes.
-    let _relay = relay::start(&arguments, &nodes.nodes).await?;
+    let relay = relay::start(&arguments, &nodes.nodes).await?;
+    let output_file = arguments.output.as_deref().map(create_output).transpose()?;
     let (output, lines) = mpsc::channel(LINES_WAITING_MAX);
     let mut processes = Vec::new();
     for node in &nodes.nodes {
         processes.push(Process::start(&program, &arguments, node.clone(), output.clone())?);
     }
     let pids: Vec<u32> = processes.iter().map(|process| process.pid).collect();
-    print(welcome::text(&arguments, &nodes, &pids).as_bytes());
-    let cluster = Cluster { arguments, program, base_port, processes, output, is_stopping: false };
+    let mut cluster =
+        Cluster { arguments, program, base_port, processes, relay, output, output_file, is_stopping: false };
+    cluster.log(welcome::text(&cluster.arguments, &nodes, &pids).as_bytes());
+    if let Some(path) = &cluster.arguments.output {
+        print(welcome::short_text(&cluster.arguments, &nodes, path).as_bytes());
+    }
     cluster.supervise(lines, requests, stop).await
+}
+
+fn create_output(path: &Path) -> Result<File, ServiceError> {
+    File::create(path).map_err(ServiceError::io(format!("cannot create the --output file {}", path.display())))
 }
 
 impl Cluster {
@@ -181,7 +198,20 @@ impl Cluster {
         }
         match self.is_stopping {
             true => Ok(()),
-            false => Err(ServiceError::Failed("every node has ended; the last lines of each say why".into())),
+            false => {
+                let place = self.arguments.output.as_ref().map(|path| format!(" in {}", path.display()));
+                let place = place.unwrap_or_default();
+                Err(ServiceError::Failed(format!("every node has ended; the last lines of each{place} say why")))
+            }
+        }
+    }
+
+    /// Writes to the file of `--output`, or else to the terminal.
+    fn log(&mut self, text: &[u8]) {
+        match &mut self.output_file {
+            // The nodes keep running if the disk is full.
+            Some(file) => drop(file.write_all(&anstream::adapter::strip_bytes(text).into_vec())),
+            None => print(text),
         }
     }
 
@@ -192,7 +222,7 @@ impl Cluster {
 
     async fn show(&mut self, id: u16, output: Output) {
         let pid = match output {
-            Output::Line(text) => return print(&[prefix(id).as_bytes(), &text, b"\n"].concat()),
+            Output::Line(text) => return self.log(&[prefix(id).as_bytes(), &text, b"\n"].concat()),
             Output::Closed { pid } => pid,
         };
         // The node may have been restarted before the last output of its previous process arrived.
@@ -205,7 +235,16 @@ impl Cluster {
         }
     }
 
-    async fn execute(&mut self, action: &Action, id: u16) -> Outcome {
+    async fn execute(&mut self, action: &Action, id: Option<u16>) -> Outcome {
+        let outcome = match (action, id) {
+            (_, None) => relay::heal(self.relay.as_ref()),
+            (Action::Partition(_), Some(id)) => relay::partition(self.relay.as_ref(), id),
+            (_, Some(id)) => return self.control_process(action, id).await,
+        };
+        outcome.inspect(|text| print(format!("{text} on request\n").as_bytes()))
+    }
+
+    async fn control_process(&mut self, action: &Action, id: u16) -> Outcome {
         let ids: Vec<String> = self.processes.iter().map(|process| process.node.id.to_string()).collect();
         let Some(process) = self.processes.iter_mut().find(|process| process.node.id == id) else {
             return Err(format!("the local cluster has not started a node {id}; choose one of {}", ids.join(", ")));
@@ -230,6 +269,7 @@ impl Cluster {
             Action::Kill(_) => process.kill().await.map(|()| "killed").map_err(failed)?,
             Action::Pause(_) => process.set_paused(true).map(|()| "paused").map_err(failed)?,
             Action::Resume(_) => process.set_paused(false).map(|()| "resumed").map_err(failed)?,
+            Action::Partition(_) | Action::Heal(_) => unreachable!("the relay executes these actions"),
         };
         print(format!("{}{done} on request\n", prefix(id)).as_bytes());
         Ok(format!("node {id} is {done}"))
@@ -326,6 +366,7 @@ mod tests {
     fn only_the_start_of_a_cluster_needs_an_engine() {
         let parses = |line: &str| Cli::try_parse_from(format!("kv-service cluster {line}").split(' ')).is_ok();
         assert_eq!(["kill 1", "pause leader", "restart 2 --base-port 9000"].map(parses), [true; 3]);
+        assert_eq!(["partition leader", "heal", "heal --base-port 9000"].map(parses), [true; 3]);
         assert_eq!(["--nodes 3", "kill", "resume first"].map(parses), [false; 3]);
     }
 

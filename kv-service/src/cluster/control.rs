@@ -1,4 +1,4 @@
-//! `kv-service cluster kill|pause|resume|restart`: carries these commands to the running cluster.
+//! `kv-service cluster kill|pause|resume|restart|partition|heal`: carries these commands to the running cluster.
 //!
 //! ```text
 //!   command ── Unix socket, JSON ──▶ Server: finds the leader ── Request ──▶ the cluster: signals or starts its child
@@ -48,6 +48,10 @@ pub(super) enum Action {
     Resume(Target),
     /// Start a node again after it was killed or has exited; its data must be on disk
     Restart(Target),
+    /// Cut all links between a node and the other nodes; the cluster must have --relay
+    Partition(Target),
+    /// End all partitions
+    Heal(RunningCluster),
 }
 
 #[derive(Args, Clone, Debug, Serialize, Deserialize)]
@@ -55,6 +59,12 @@ pub(super) struct Target {
     /// The id of the node, or 'leader'
     #[arg(value_name = "ID", value_parser = NodeName::parse)]
     node: NodeName,
+    #[command(flatten)]
+    cluster: RunningCluster,
+}
+
+#[derive(Args, Clone, Debug, Serialize, Deserialize)]
+pub(super) struct RunningCluster {
     /// The --base-port of the cluster
     #[arg(long, value_name = "PORT", default_value_t = BASE_PORT_DEFAULT)]
     base_port: u16,
@@ -72,8 +82,8 @@ pub(super) type Outcome = Result<String, String>;
 /// A command that the cluster must execute.
 pub(super) struct Request {
     pub(super) action: Action,
-    /// The id of the action's node, also if the user wrote `leader`.
-    pub(super) id: u16,
+    /// The id of the action's node, also if the user wrote `leader`. Only `heal` has no node.
+    pub(super) id: Option<u16>,
     pub(super) outcome: oneshot::Sender<Outcome>,
 }
 
@@ -93,15 +103,22 @@ impl NodeName {
 }
 
 impl Action {
-    fn target(&self) -> &Target {
-        let (Action::Kill(target) | Action::Pause(target) | Action::Resume(target) | Action::Restart(target)) = self;
-        target
+    /// Returns the action's cluster, and its node if it has a node.
+    fn target(&self) -> (&RunningCluster, Option<NodeName>) {
+        match self {
+            Action::Heal(cluster) => (cluster, None),
+            Action::Kill(target)
+            | Action::Pause(target)
+            | Action::Resume(target)
+            | Action::Restart(target)
+            | Action::Partition(target) => (&target.cluster, Some(target.node)),
+        }
     }
 }
 
 /// Sends a command to the running cluster, and prints the outcome.
 pub(super) async fn run(action: &Action) -> Result<(), ServiceError> {
-    let base_port = action.target().base_port;
+    let base_port = action.target().0.base_port;
     let Ok(mut stream) = UnixStream::connect(socket_path(base_port)).await else {
         return Err(ServiceError::Failed(format!(
             "no local cluster of this user runs with base port {base_port}; start one with 'kv-service cluster', or \
@@ -180,10 +197,10 @@ async fn serve(listener: UnixListener, nodes: Vec<NodePlan>, requests: mpsc::Sen
 }
 
 async fn execute(action: Action, nodes: &[NodePlan], requests: &mpsc::Sender<Request>) -> Outcome {
-    let name = action.target().node;
-    let id = match name {
-        NodeName::Id(id) => id,
-        NodeName::Leader => find_leader(nodes).await?,
+    let id = match action.target().1 {
+        None => None,
+        Some(NodeName::Id(id)) => Some(id),
+        Some(NodeName::Leader) => Some(find_leader(nodes).await?),
     };
     let is_restart = matches!(action, Action::Restart(_));
     let (outcome, executed) = oneshot::channel();
@@ -192,7 +209,7 @@ async fn execute(action: Action, nodes: &[NodePlan], requests: &mpsc::Sender<Req
     let text = executed.await.map_err(|_| "the cluster is stopping; start it again".to_owned())??;
     // Wait for a restarted node, so that the user's next command finds it.
     let deadline = Instant::now() + WAIT_MAX;
-    if is_restart && let Some(node) = nodes.iter().find(|node| node.id == id) {
+    if is_restart && let Some(node) = nodes.iter().find(|node| Some(node.id) == id) {
         while status(node.http()).await.is_none() {
             if Instant::now() >= deadline {
                 return Ok(format!("{text}, but has not reported its status yet; see the cluster's output"));

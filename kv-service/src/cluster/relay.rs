@@ -9,9 +9,10 @@
 
 use std::net::Ipv4Addr;
 
-use kv_relay::{LinkName, Relay, RelayConfig, RouteConfig};
+use kv_relay::{Change, LinkName, LinkPattern, Relay, RelayConfig, RouteConfig};
 
 use super::ClusterArgs;
+use super::control::Outcome;
 use super::nodes::{NodePlan, relay_control, relay_port};
 use crate::error::ServiceError;
 
@@ -32,6 +33,23 @@ pub(super) async fn start(arguments: &ClusterArgs, nodes: &[NodePlan]) -> Result
     let config =
         RelayConfig { seed: arguments.relay_seed, control: relay_control(arguments), routes: routes.collect() };
     Ok(Some(Relay::start(config).await?))
+}
+
+/// Cuts all links of a node, in both directions.
+pub(super) fn partition(relay: Option<&Relay>, id: u16) -> Outcome {
+    set_cut(relay, &[LinkPattern::out_of(id.into()), LinkPattern::into(id.into())], true)?;
+    Ok(format!("node {id} is partitioned from the other nodes"))
+}
+
+/// Ends all cuts, and keeps the delays and losses that `kv-service relay` has set.
+pub(super) fn heal(relay: Option<&Relay>) -> Outcome {
+    set_cut(relay, &[LinkPattern::ALL], false)?;
+    Ok("all partitions are healed".to_owned())
+}
+
+fn set_cut(relay: Option<&Relay>, links: &[LinkPattern], is_cut: bool) -> Result<(), String> {
+    let relay = relay.ok_or("this cluster has no relay to cut its links; start the cluster again with --relay")?;
+    relay.links().change(links, &Change::cut(is_cut)).map(drop).map_err(|error| error.to_string())
 }
 
 pub(super) fn welcome(arguments: &ClusterArgs, program: &str) -> String {

@@ -1,15 +1,17 @@
 //! What a local cluster prints first: its nodes, and commands that can be copied.
 
 use std::fmt::Write as _;
+use std::path::Path;
 
 use kv_cli::commands::connection::DEFAULT_ENDPOINTS;
 
 use super::nodes::{NodePlan, Nodes, data_dir};
 use super::{BASE_PORT_DEFAULT, ClusterArgs, relay};
 
-/// Returns the welcome text. `pids` has the process ids, in the order of the nodes.
-pub(super) fn text(arguments: &ClusterArgs, nodes: &Nodes, pids: &[u32]) -> String {
-    let program = program();
+const HOW_TO_STOP: &str = "\nCtrl-C stops every node that was started here.\n\n";
+
+/// Returns a line that says what runs, and where its data is.
+fn summary(arguments: &ClusterArgs, nodes: &Nodes) -> String {
     let engine = match nodes.switched {
         Some((era, engine)) => format!("{engine} (era {}, after 'engine switch')", era.number),
         None => arguments.engine().to_owned(),
@@ -19,7 +21,45 @@ pub(super) fn text(arguments: &ClusterArgs, nodes: &Nodes, pids: &[u32]) -> Stri
         Some(dir) if nodes.has_data => format!("continues with the data found in {}", dir.display()),
         Some(dir) => format!("new cluster, data in {}", dir.display()),
     };
-    let mut text = format!("{} nodes of {engine}, {place}\n\n", nodes.nodes.len());
+    format!("{} nodes of {engine}, {place}\n", nodes.nodes.len())
+}
+
+/// Returns the line that points the command line to the nodes, unless they have the default addresses.
+fn export(nodes: &Nodes) -> String {
+    let endpoints = nodes.nodes.iter().map(NodePlan::http).collect::<Vec<_>>().join(",");
+    match endpoints.starts_with(DEFAULT_ENDPOINTS) || DEFAULT_ENDPOINTS.starts_with(&endpoints) {
+        true => String::new(),
+        false => format!("  export QUORATE_ENDPOINTS={endpoints}\n"),
+    }
+}
+
+/// Returns the welcome text of a cluster that writes the full [`text`] and its logs to `output`.
+pub(super) fn short_text(arguments: &ClusterArgs, nodes: &Nodes, output: &Path) -> String {
+    let (summary, export, program) = (summary(arguments, nodes), export(nodes), program());
+    let pages: Vec<String> = nodes.nodes.iter().map(|node| format!("http://{}", node.http())).collect();
+    let faults: &[&str] = if arguments.relay { &["partition leader", "heal", "kill leader"] } else { &["kill leader"] };
+    let faults: Vec<String> = faults.iter().map(|words| control_command(nodes.base_port(arguments), words)).collect();
+    let (pages, faults, output) = (pages.join("   "), faults.join("\n  "), output.display());
+    format!(
+        "{summary}
+Watch the cluster on the live page of any node:
+
+  {pages}
+
+In a second terminal:
+
+{export}  {program} put greeting hello
+  {faults}
+
+More commands and the nodes' logs are in {output}.
+{HOW_TO_STOP}"
+    )
+}
+
+/// Returns the welcome text. `pids` has the process ids, in the order of the nodes.
+pub(super) fn text(arguments: &ClusterArgs, nodes: &Nodes, pids: &[u32]) -> String {
+    let program = program();
+    let mut text = summary(arguments, nodes) + "\n";
     for (node, pid) in nodes.nodes.iter().zip(pids) {
         let etcd = node.etcd().map(|address| format!("   etcd {address}")).unwrap_or_default();
         // Writing to memory cannot fail.
@@ -28,12 +68,7 @@ pub(super) fn text(arguments: &ClusterArgs, nodes: &Nodes, pids: &[u32]) -> Stri
     for missing in &nodes.missing {
         let _ = writeln!(text, "  not started: {missing}");
     }
-    let endpoints: Vec<String> = nodes.nodes.iter().map(NodePlan::http).collect();
-    let (first, endpoints) = (&endpoints[0], endpoints.join(","));
-    let export = match endpoints.starts_with(DEFAULT_ENDPOINTS) || DEFAULT_ENDPOINTS.starts_with(&endpoints) {
-        true => String::new(),
-        false => format!("  export QUORATE_ENDPOINTS={endpoints}\n"),
-    };
+    let (first, export) = (nodes.nodes[0].http(), export(nodes));
     text += &format!(
         "
 The command line and curl use the HTTP ports, the Rust client uses the peer ports:
@@ -51,11 +86,11 @@ The command line and curl use the HTTP ports, the Rust client uses the peer port
     if let Some(node) = nodes.nodes.last() {
         text += &faults(nodes.base_port(arguments), node);
     }
-    text += &format!("\nAdd a node:\n\n  {}\n", join(arguments, nodes, first));
+    text += &format!("\nAdd a node:\n\n  {}\n", join(arguments, nodes, &first));
     if arguments.relay {
         text += &relay::welcome(arguments, &program);
     }
-    text + "\nCtrl-C stops every node that was started here.\n\n"
+    text + HOW_TO_STOP
 }
 
 /// Returns the commands that pause, resume, kill and restart a node.
@@ -64,19 +99,23 @@ fn faults(base_port: u16, node: &NodePlan) -> String {
         Some(_) => (vec!["pause", "resume", "kill", "restart"], ""),
         None => (vec!["pause", "resume", "kill"], "; a killed node loses its data and cannot return"),
     };
-    let lines: Vec<String> = verbs.iter().map(|verb| control_command(base_port, verb, node.id)).collect();
+    let lines: Vec<String> =
+        verbs.iter().map(|verb| control_command(base_port, &format!("{verb} {}", node.id))).collect();
     format!("\nPause or kill a node, by its id or as 'leader'{note}:\n\n  {}\n", lines.join("\n  "))
 }
 
-fn control_command(base_port: u16, verb: &str, id: u16) -> String {
+fn control_command(base_port: u16, words: &str) -> String {
     let flag = if base_port == BASE_PORT_DEFAULT { String::new() } else { format!(" --base-port={base_port}") };
-    format!("{} cluster {verb} {id}{flag}", program())
+    format!("{} cluster {words}{flag}", program())
 }
 
 /// Returns a line that tells the user how to restart a node that has exited.
 pub(super) fn restart(base_port: u16, node: &NodePlan) -> String {
     match node.data_dir {
-        Some(_) => format!("to start node {} again: {}\n", node.id, control_command(base_port, "restart", node.id)),
+        Some(_) => {
+            let command = control_command(base_port, &format!("restart {}", node.id));
+            format!("to start node {} again: {command}\n", node.id)
+        }
         None => cannot_return(node.id) + "\n",
     }
 }
@@ -85,7 +124,7 @@ pub(super) fn restart(base_port: u16, node: &NodePlan) -> String {
 pub(super) fn cannot_return(id: u16) -> String {
     format!(
         "node {id} had its data in memory and has forgotten its votes, so it cannot return; start the whole cluster \
-         again, or run 'members remove {id}' and the command that the cluster has printed under 'Add a node'"
+         again, or run 'members remove {id}' and the command that the cluster has listed under 'Add a node'"
     )
 }
 

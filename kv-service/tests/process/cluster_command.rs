@@ -171,6 +171,7 @@ async fn a_cluster_outlives_its_killed_nodes_and_ctrl_c_stops_a_restarted_and_pa
     cluster.control("kill 2").fails(1, &["node 2", "one of 1"]);
     cluster.control("restart 1").fails(1, &["already running"]);
     cluster.control("resume 1").fails(1, &["not paused"]);
+    cluster.control("partition 1").fails(1, &["no relay", "--relay"]);
 
     assert_eq!(cluster.control("kill leader").ok().trim(), "node 1 is killed");
     cluster.printed("to start node 1 again").await;
@@ -188,6 +189,25 @@ async fn a_cluster_outlives_its_killed_nodes_and_ctrl_c_stops_a_restarted_and_pa
     let text = cluster.printed("ended, exit status: 0").await;
     assert!(!text.contains("killing the nodes"), "{text}");
     cluster.control("kill 1").fails(1, &["no local cluster"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_partitioned_node_serves_again_after_heal_and_the_logs_go_to_the_output_file() {
+    let mut cluster = ClusterCommand::new();
+    let log = cluster.directory.path().join("log").display().to_string();
+    let greeting = cluster.start(&["--store", "memory", "--relay", "--output", &log]).await;
+    assert!(greeting.contains(&format!("http://127.0.0.1:{}", cluster.base + 1001)), "{greeting}");
+    let get = format!("get a --timeout-ms 300 --endpoints 127.0.0.1:{}", cluster.base + 1002);
+
+    cluster.control("partition 4").fails(1, &["the relay has 1:2"]);
+    assert_eq!(cluster.control("partition 2").ok().trim(), "node 2 is partitioned from the other nodes");
+    assert_eq!(cluster.kv(&get).status, Some(1));
+    cluster.control("heal").ok();
+    wait_for("node 2 serves again", async || (cluster.kv(&get).status == Some(0)).then_some(())).await;
+
+    let (printed, logged) = (cluster.printed("healed").await, fs::read_to_string(log).unwrap());
+    assert!(["node 1 │", "Add a node"].iter().all(|it| logged.contains(it) && !printed.contains(it)), "{printed}");
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
