@@ -10,10 +10,14 @@ import os
 import re
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
+sys.path.insert(0, str(ROOT / "scripts"))
+from notices import CARGO, linked_packages, notices
+
 DIAGRAM = ROOT / "testing/simulator/src/diagram"
 PAGE = HERE / "page"
 TARGET = "wasm32-unknown-unknown"
@@ -25,9 +29,8 @@ PROFILE = {
     "debug": False,
     "debug-assertions": False,
     "incremental": False,
-    "strip": True,
+    "strip": "debuginfo",
 }
-CARGO = os.environ.get("CARGO", "cargo")
 
 MARKUP = [PAGE / "page.html", DIAGRAM / "diagram.html"]
 STYLES = [DIAGRAM / "page.css", PAGE / "page.css"]
@@ -48,7 +51,7 @@ def cargo(crate, *arguments, env=None):
 
 
 def compile_engines(crate, packages):
-    """Returns the crate's program `playground` as WebAssembly."""
+    """Compiles the crate's program `playground` to WebAssembly, and returns its path."""
     # A panic names its source file. The page should not contain the builder's folders.
     folders = {ROOT} | {Path(package["manifest_path"]).parent.parent for package in packages if package["source"]}
     flags = [f"--remap-path-prefix={folder}=" for folder in sorted(folders)]
@@ -57,39 +60,33 @@ def compile_engines(crate, packages):
     env = {**os.environ, "CARGO_ENCODED_RUSTFLAGS": "\x1f".join(flags)}
     messages = cargo(crate, "build", *arguments, "--message-format=json-render-diagnostics", env=env)
     programs = [json.loads(line).get("executable") for line in messages.splitlines()]
-    return Path(next(filter(None, programs))).read_bytes()
+    return next(filter(None, programs))
 
 
-def linked_packages(crate):
-    """Returns the metadata of the packages whose code the WebAssembly may contain."""
-    tree = cargo(crate, "tree", f"--target={TARGET}", "--edges=normal,no-proc-macro", "--prefix=none")
-    linked = {tuple(line.split()[:2]) for line in tree.splitlines()}
-    packages = json.loads(cargo(crate, "metadata", "--format-version=1", f"--filter-platform={TARGET}"))["packages"]
-    return [package for package in packages if (package["name"], "v" + package["version"]) in linked]
-
-
-def licences(packages):
-    """Returns the notices of the embedded code. Where a package offers the Apache licence, that licence is chosen."""
-    apache, others = ["Quorate", "the Rust standard library"], []
-    for package in sorted((it for it in packages if it["source"]), key=lambda it: (it["name"], it["version"])):
-        name, folder = f"{package['name']} {package['version']}", Path(package["manifest_path"]).parent
-        is_apache = "Apache-2.0" in (package["license"] or "") and " AND " not in package["license"]
-        prefixes = ("NOTICE",) if is_apache else ("NOTICE", "LICENSE", "LICENCE", "COPYING")
-        files = sorted(file for file in folder.iterdir() if file.is_file() and file.name.upper().startswith(prefixes))
-        if is_apache:
-            apache.append(name)
-        elif not files:
-            sys.exit(f"error: {name} has no licence file, so the page cannot embed it; remove that dependency")
-        others += [f"{name}:\n\n{file.read_text()}" for file in files]
-    d3 = f"d3-selection:\n\n{(DIAGRAM / 'd3-selection/LICENSE').read_text()}"
-    return "\n\n".join([d3, *others, f"{', '.join(apache)}:\n\n{(ROOT / 'LICENSE').read_text()}"])
+def find_wasm_bindgen(packages):
+    """Returns the program wasm-bindgen, which must have the version of the library. It is installed if need be."""
+    version = next(package["version"] for package in packages if package["name"] == "wasm-bindgen")
+    root = ROOT / f"target/tools/wasm-bindgen-{version}"
+    if not (root / "bin/wasm-bindgen").exists():
+        print(f"Installing wasm-bindgen {version} in {root}.")
+        flags = ["--locked", "--debug", f"--root={root}", f"--version={version}", "--bin=wasm-bindgen"]
+        cargo(ROOT, "install", *flags, "wasm-bindgen-cli")
+    return root / "bin/wasm-bindgen"
 
 
 def compiled_part(crate):
-    packages = linked_packages(crate)
-    packed = base64.encodebytes(gzip.compress(compile_engines(crate, packages), mtime=0)).decode()
-    notices = html.escape(licences(packages), quote=False)
-    return f'{COMPILED}\n{packed}</script>\n<pre id="licences" hidden>\n{notices}</pre>\n'
+    packages = linked_packages(crate, TARGET)
+    command = [find_wasm_bindgen(packages), compile_engines(crate, packages), "--target=no-modules", "--no-typescript"]
+    with tempfile.TemporaryDirectory() as folder:
+        subprocess.run([*command, "--remove-name-section", f"--out-dir={folder}"], check=True)
+        engines, bindings = Path(folder, "playground_bg.wasm").read_bytes(), Path(folder, "playground.js").read_text()
+    packed = base64.encodebytes(gzip.compress(engines, mtime=0)).decode()
+    licences = f"d3-selection:\n\n{(DIAGRAM / 'd3-selection/LICENSE').read_text()}\n\n{notices(packages)}"
+    return (
+        f"{COMPILED}\n{packed}</script>\n"
+        f"<script>\nfunction newBindings() {{\n{bindings}\nreturn wasm_bindgen;\n}}\n</script>\n"
+        f'<pre id="licences" hidden>\n{html.escape(licences, quote=False)}</pre>\n'
+    )
 
 
 def written_part():

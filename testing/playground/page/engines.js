@@ -1,4 +1,5 @@
 // Loads the simulator's WebAssembly, and calls the functions of src/exports.rs. No other file models a protocol.
+// `newBindings` is the code that wasm-bindgen generates; build.py adds it to the page.
 
 /** Returns the message of an error without its line, for a visitor who has not written the script. */
 const problemOf = (error) => error.message.replace(/^script:\d+: /, "");
@@ -11,23 +12,17 @@ async function loadEngines() {
 
   // Each call gets a new instance, so that neither a panic nor the memory of a large run outlasts the call.
   const call = (name) => (script) => {
-    const { exports } = new WebAssembly.Instance(module);
-    const buffer = () => {
-      const [address, bytes] = [exports.buffer_address() >>> 0, exports.buffer_bytes()];
-      return new Uint8Array(exports.memory.buffer, address, bytes);
-    };
-    const encoded = new TextEncoder().encode(script);
-    exports.main(0, 0);
-    exports.resize_buffer(encoded.length);
-    buffer().set(encoded);
-    const response = () => new TextDecoder().decode(buffer());
+    const bindings = newBindings();
+    bindings.initSync({ module });
     try {
-      if (exports[name]()) return response();
-    } catch (trap) {
-      // A panic leaves its message in the buffer, and a lack of memory does not.
-      throw new Error(response() || `the simulator has failed (${trap.message}); shorten the script`, { cause: trap });
+      return bindings[name](script);
+    } catch (thrown) {
+      if (typeof thrown === "string") throw new Error(thrown);
+      // A panic has a message of its own. A lack of memory does not.
+      const isTrap = thrown instanceof WebAssembly.RuntimeError;
+      const problem = isTrap ? `the simulator has failed (${thrown.message}); shorten the script` : thrown.message;
+      throw new Error(problem, { cause: thrown });
     }
-    throw new Error(response());
   };
   return { record: call("record"), transcript: call("transcript") };
 }

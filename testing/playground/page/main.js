@@ -107,7 +107,7 @@ function lastChangeMs({ steps, tracks }) {
 }
 
 function describeError(error) {
-  if (!(error.cause instanceof WebAssembly.RuntimeError)) return ["That is not possible now:", `${problemOf(error)}.`];
+  if (!error.cause) return ["That is not possible now:", `${problemOf(error)}.`];
   const isUnsafe = "commits_alone" in settingsOf(player.timeline.script);
   const headline = isUnsafe
     ? "You have broken an engine: it has noticed the damage before the checker, and stopped."

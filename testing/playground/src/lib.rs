@@ -1,6 +1,4 @@
 //! Connects a [`Playground`] to the page's `engines.js`. The README of this crate explains the page.
-//!
-//! The page writes a script into one buffer, calls a function, and reads the response from the same buffer.
 
 use std::process::ExitCode;
 
