@@ -79,6 +79,8 @@ mod role_metrics;
 pub mod scrub;
 mod snapshots;
 mod supervisor;
+#[doc(hidden)]
+pub mod testing;
 mod timer;
 pub mod transfer;
 mod transfer_task;

@@ -4,6 +4,7 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 use consensus_api::Lane;
+use replica::testing::{BulkMessage, EarlyReply};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use transport_quic::HandshakeRejection;
@@ -12,7 +13,7 @@ use transport_quic::testing::{InvalidFrame, PeerHello, accepts_hello, read_frame
 use crate::encoding::{DECODING_BYTES_MAX, decode, framed, payloads};
 use crate::{Format, Target};
 
-/// Decodes the messages of the transport between nodes.
+/// Decodes the messages of the transport and of the replicas.
 pub static PEER_PROTOCOL: Target = Target {
     name: "peer_protocol",
     formats: &[
@@ -21,6 +22,8 @@ pub static PEER_PROTOCOL: Target = Target {
         Format { run: read_close_reason::<HandshakeRejection>, ..Format::of::<HandshakeRejection>() },
         Format { run: read_close_reason::<InvalidFrame>, ..Format::of::<InvalidFrame>() },
         Format { run: read_stream, seeds: frame_streams, memory_bytes_max: DECODING_BYTES_MAX },
+        Format::of::<BulkMessage>(),
+        Format::of::<EarlyReply>(),
     ],
 };
 

@@ -1,0 +1,14 @@
+//! Gives the fuzz targets and the tests of released formats access to the replica's own messages.
+
+use serde::{Deserialize, Serialize};
+
+use crate::early_reply::EarlyReplyMessage;
+use crate::message::ReplicaMessage;
+
+/// A message between replicas that does not concern their engines.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct BulkMessage(ReplicaMessage);
+
+/// A request for an early reply, or the reply.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct EarlyReply(EarlyReplyMessage);
