@@ -72,13 +72,15 @@ impl Simulation<'_> {
         Ok(())
     }
 
-    /// Waits until all running nodes follow one leader, and have applied everything that it has committed.
+    /// Waits until all running members follow one leader, and have applied everything that it has committed.
     pub(crate) fn wait_in_sync(&mut self) -> Simulated {
         let is_in_sync = self.wait(self.now() + PREPARATION_MAX, |Simulation { world, .. }| {
             let Some(leader) = world.leader().and_then(|leader| world.status(leader)) else { return Ok(false) };
             let follows =
                 |node| world.leader_of(node) == leader.leader && world.applied(node) >= Some(leader.commit_index);
-            Ok(world.ids().into_iter().all(|node| !world.is_running(node) || follows(node)))
+            // A future learner runs from the start, but hears nothing until it is added.
+            let members = world.ids().into_iter().filter(|node| leader.membership.contains(*node));
+            Ok(members.filter(|node| world.is_running(*node)).all(follows))
         })?;
         if is_in_sync { Ok(()) } else { unfit("the nodes do not catch up with a leader; raise the election timeout") }
     }

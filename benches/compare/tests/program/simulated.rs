@@ -44,6 +44,19 @@ fn the_same_seeds_give_the_same_figures_with_any_engine_and_all_are_called_simul
 }
 
 #[test]
+fn every_engine_promotes_a_learner_and_removes_a_member() {
+    let workspace = Workspace::new(
+        "subjects = ['raft', 'paxos', 'quepaxa']\n\
+         cases = [{ name = 'promote', event = 'promote' }, { name = 'remove', event = { remove = 3 } }]\n\
+         defaults = { rate_per_s = 100, warmup_ms = 100, window_ms = 1000 }",
+    );
+    assert!(said(workspace.simulate(1).output().unwrap(), true).contains("6 points, 0 failed"));
+    for point in workspace.experiment()["rounds"][0].as_array().unwrap() {
+        assert!(point["figures"]["change_us"].as_f64().unwrap() < 500_000.0, "{point}");
+    }
+}
+
+#[test]
 fn what_a_simulation_cannot_run_is_refused_with_the_remedy() {
     for (plan, remedy) in [
         ("subjects = ['raft', 'etcd']", "is etcd, which cannot be simulated"),
