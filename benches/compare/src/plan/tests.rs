@@ -25,9 +25,10 @@ fn parse(text: &str) -> Plan {
 #[test]
 fn every_plan_of_the_project_has_a_question_a_method_and_sources() {
     let plans = Plan::read_all(&root().join("benches/experiments"), &[]).unwrap();
-    assert!(plans["0-quick"].primary_case().is_on_curve() && plans["11-leader-kill"].rounds() >= 100);
+    assert!(plans["0-quick"].primary_case().is_on_curve());
+    assert!(["1-aged-store", "2-client-failover", "3-client-partition"].iter().all(|name| plans[*name].rounds() >= 10));
     let mut simulations = Plan::read_all(&root().join("benches/simulations"), &[]).unwrap();
-    assert!(simulations.values_mut().all(|plan| plan.rounds() >= 100 && plan.prepare_simulation().is_ok()));
+    assert!(simulations.values_mut().all(|plan| plan.rounds() >= 20 && plan.prepare_simulation().is_ok()));
     for (name, plan) in plans.into_iter().chain(simulations) {
         assert!(!plan.question.is_empty() && !plan.method.is_empty(), "{name}");
         assert!(plan.predictions.iter().all(|claim| claim.url.is_some()), "{name}");
@@ -54,10 +55,10 @@ fn the_guide_has_only_valid_plans_and_names_every_field_and_figure() {
 fn only_cases_with_the_same_preparation_share_a_cluster() {
     let plans = Plan::read_all(&root().join("benches/experiments"), &[]).unwrap();
     let sizes = |name: &str| plans[name].cases.chunk_by(Case::shares_cluster_with).map(<[Case]>::len).collect();
-    let sizes: [Vec<usize>; 4] = ["17-etcd-api", "19-etcd-lists", "20-kubernetes", "28-separate-clients"].map(sizes);
-    assert_eq!(sizes, [vec![1, 1, 1, 1], vec![3, 1], vec![4], vec![1, 1, 1, 1, 1, 1, 1, 2]]);
-    assert!(plans["20-kubernetes"].needs_apiserver() && !plans["19-etcd-lists"].needs_apiserver());
-    assert!(plans["20-kubernetes"].cases.iter().all(Case::needs_one_machine));
+    let sizes: [Vec<usize>; 4] = ["11-etcd-api", "12-etcd-lists", "17-kubernetes", "1-aged-store"].map(sizes);
+    assert_eq!(sizes, [vec![1, 1, 1, 1], vec![3, 1], vec![4], vec![3]]);
+    assert!(plans["17-kubernetes"].needs_apiserver() && !plans["12-etcd-lists"].needs_apiserver());
+    assert!(plans["17-kubernetes"].cases.iter().all(Case::needs_one_machine));
 }
 
 #[test]

@@ -42,7 +42,7 @@ fn each_kind_of_case_has_its_figures_and_a_second_run_resumes() {
 #[test]
 fn the_plan_of_make_switch_switches_from_every_engine_and_prints_its_figures() {
     // A light load and a longer window leave a busy machine enough time for the switch.
-    let plan = include_str!("../../../experiments/26-switch.toml");
+    let plan = include_str!("../../../experiments/10-switch.toml");
     let plan = plan.replace("clients = 64", "clients = 2").replace("window_ms = 1500", "window_ms = 6000");
     let workspace = Workspace::new(&format!("concurrent = true\n{plan}"));
     let said = said(workspace.compare().args(["--case", "switch"]).output().unwrap(), true);
