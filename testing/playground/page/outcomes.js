@@ -8,6 +8,7 @@ const runningLeaders = (states) => states.filter((state) => state.role === "lead
 /** Reads the last list of voters from a configuration such as `v2 1,2,3>1,2,4+5`. */
 const votersOf = (state) => state?.members?.match(/([\d,]+)(\+.*)?$/)?.[1].split(",").map(Number) ?? [];
 const isPut = (request) => request.label.startsWith("put ");
+const hasInLog = ({ log }, put) => log.some(([, , value]) => `put ${value}` === put.label);
 const responseAt = ({ response }, position) => (response?.position <= position ? response : undefined);
 const since = (events, first, last) => events.filter(({ position }) => position > first.position && position <= last);
 const hasCrashedSince = ({ faults }, request, position) =>
@@ -39,7 +40,10 @@ function reasonOfSuccess(track, put) {
     return { cause: "election", why: `The put waited ${wait}for the election of node ${elected.state.id}.` };
   }
   const leader = before ?? after;
-  if (leader) return { cause: "leader", why: `The put went through the leader, node ${leader.id}.` };
+  const holders = statesOfTrack(track, response.position).filter((state) => hasInLog(state, put)).map(({ id }) => id);
+  // A put can succeed before it has reached a slow leader.
+  const isBypassed = holders.includes(node) && ![before, after].some((state) => holders.includes(state?.id));
+  if (leader && !isBypassed) return { cause: "leader", why: `The put went through the leader, node ${leader.id}.` };
   return { cause: "leaderless", why: `No leader was needed: node ${node} proposed the put itself.` };
 }
 
@@ -50,13 +54,12 @@ function reasonOfWait(put, states) {
   if (2 * running <= voters.length) return { why: `No majority runs: only ${running} of ${voters.length} nodes.` };
   const leader = leaderFor(put.node, states);
   if (leader) return { why: `Node ${leader.id} leads. It needs a majority of the nodes to store the put.` };
-  const { log } = states.find((state) => state.id === put.node);
   const candidates = states.filter((state) => state.role === "candidate" && isRunning(state));
   if (candidates.length > 0) {
     const names = listOf(candidates.map((state) => `node ${state.id}`));
     return { cause: "election", why: `Node ${put.node} reaches no leader. An election was started by ${names}.` };
   }
-  const isProposed = log.some(([, , value]) => `put ${value}` === put.label);
+  const isProposed = hasInLog(states.find((state) => state.id === put.node), put);
   if (isProposed) return { why: `Node ${put.node} reaches no leader, and has proposed the put itself.` };
   return { cause: "election", why: `Node ${put.node} reaches no leader. It keeps the put, and waits for a timeout.` };
 }
