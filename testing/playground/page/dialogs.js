@@ -70,6 +70,8 @@ function openShare(script, page) {
   details.on("toggle", reporting(() => {
     details.select("pre").text(details.property("open") ? page.transcript(editor.value) : null);
   }));
+  // An edit makes the transcript stale.
+  dialog.select("textarea").on("input", () => details.property("open", false));
   d3.select("#copy-link").on("click", reporting(() => copy(page.linkTo(editor.value), "link")));
   d3.select("#copy-script").on("click", reporting(() => copy(editor.value, "script")));
   d3.select("#run-script").on("click", reporting(() => {

@@ -16,6 +16,8 @@ let views;
 let scenario;
 /** A headline and a text that replace the result until the next action, such as the reason why an action failed. */
 let notice;
+/** The script of the last link. If that script cannot run, the player has no timeline. */
+let linkedScript;
 
 const partNumber = () => player.timeline.parts.findIndex((part) => part.end >= player.position);
 
@@ -143,10 +145,13 @@ function openAddress() {
   d3.select("#next-scenario").attr("href", `#${next.name}`).select("span").text(`: ${next.title}`);
   scrollTo(0, 0);
   try {
-    run(scenario?.script ?? decodeURIComponent(fragment.slice("script=".length)));
+    linkedScript = scenario?.script ?? fragment.slice("script=".length);
+    if (isScript) linkedScript = decodeURIComponent(linkedScript);
+    run(linkedScript);
   } catch (error) {
-    notice = ["This script cannot run:", `${error.message}.`];
-    showResult(notice, "alarming");
+    player.unload();
+    showResult(["This script cannot run:", `${error.message}. Edit it under Share, or choose a scenario.`], "alarming");
+    d3.select("#setup").text(null);
     d3.selectAll("#clusters, #diagram").property("hidden", true);
   }
 }
@@ -187,7 +192,10 @@ function connectControls() {
   d3.select("#show-clusters").on("click", whenPaused(() => showView(false)));
   d3.select("#show-diagram").on("click", whenPaused(() => showView(true)));
   d3.select("#open-settings").on("click", whenPaused((script) => openSettings(script, run)));
-  d3.select("#open-share").on("click", whenPaused((script) => openShare(script, { ...engines, run, linkTo })));
+  d3.select("#open-share").on("click", () => {
+    if (player.timeline) player.pause();
+    openShare(player.timeline?.script ?? linkedScript, { ...engines, run, linkTo });
+  });
   d3.select("#play").on("click", moving(togglePlay));
   d3.select("#step").on("click", moving(() => player.step(1)));
   d3.select("#step-back").on("click", moving(() => player.step(-1)));

@@ -37,6 +37,11 @@ class Player {
     else this.play();
   }
 
+  unload() {
+    cancelAnimationFrame(this.#frame);
+    [this.timeline, this.#target] = [undefined, undefined];
+  }
+
   seek(position) {
     cancelAnimationFrame(this.#frame);
     [this.position, this.isSkipping, this.#target] = [position, false, undefined];

@@ -135,6 +135,8 @@ function hopUsOf(runs) {
 function timelineOf(script, json) {
   const [outline, runs] = parseRecording(json);
   const { steps } = outline;
+  // The simulator uses the file name if a script has no title.
+  if (outline.title === "script") outline.title = "Your script";
   runs.forEach((run) => prepare(run, false));
   let end = 0;
   steps.forEach((step, number) => {
