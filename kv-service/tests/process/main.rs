@@ -99,6 +99,7 @@ mod other_format;
 mod playground;
 mod priority;
 mod quota;
+mod released_data;
 mod rolling_restart;
 mod salvage;
 mod sessions;

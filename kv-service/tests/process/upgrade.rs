@@ -98,8 +98,14 @@ async fn paxos_loses_no_write_while_this_build_is_rolled_in_and_back() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the previous build: make test-upgrade"]
+async fn quepaxa_loses_no_write_while_this_build_is_rolled_in_and_back() {
+    rolled_in_and_back("quepaxa").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the previous build: make test-upgrade"]
 async fn users_and_etcds_api_work_in_a_cluster_of_both_builds() {
-    for engine in ["raft", "paxos"] {
+    for engine in ["raft", "paxos", "quepaxa"] {
         let mut cluster = Cluster::new(engine, 2, &FLAGS);
         cluster.enable_etcd();
         cluster.node(2).program = previous();

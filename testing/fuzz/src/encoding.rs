@@ -56,7 +56,7 @@ fn is_value<T: Serialize + DeserializeOwned>(payload: &[u8]) -> bool {
 /// variants. Every call returns the same values.
 pub(crate) fn values<T: Serialize + DeserializeOwned>() -> Vec<T> {
     let (mut random, mut seen) = (SeededRandom::new(1), BTreeSet::new());
-    let attempts = (0..ATTEMPTS_MAX).filter_map(|_| random_value::<T>(&mut random));
+    let attempts = (0..ATTEMPTS_MAX).filter_map(|_| random_value::<T>(&[], &mut random));
     attempts.filter(|value| seen.insert(payload_of(value))).take(VALUES_MAX).collect()
 }
 
@@ -65,13 +65,14 @@ pub(crate) fn payloads<T: Serialize + DeserializeOwned>() -> Vec<Vec<u8>> {
     values::<T>().iter().map(payload_of).collect()
 }
 
-fn random_value<T: DeserializeOwned>(random: &mut SeededRandom) -> Option<T> {
+/// Returns the value of a payload that begins with `prefix` and continues at random, if that payload is valid.
+pub(crate) fn random_value<T: DeserializeOwned>(prefix: &[u8], random: &mut SeededRandom) -> Option<T> {
     // Small numbers are valid as flags, variants and lengths.
     let mut small_number = || {
         let bound = [2, 2, 4, 20][random.below(4) as usize];
         random.below(bound) as u8
     };
-    let bytes: Vec<u8> = (0..PAYLOAD_BYTES_MAX).map(|_| small_number()).collect();
+    let bytes: Vec<u8> = prefix.iter().copied().chain((0..PAYLOAD_BYTES_MAX).map(|_| small_number())).collect();
     match codec::decode::<T>(&framed(&bytes)) {
         Err(CodecError::Length { expected, .. }) => codec::decode(&framed(&bytes[..expected])).ok(),
         outcome => outcome.ok(),

@@ -14,7 +14,7 @@ use testkit::engine::schedules::follow_schedule;
 use crate::{Format, Target};
 
 /// A message between two nodes of the service, which wraps a message of any protocol.
-type ServiceMessage =
+pub(crate) type ServiceMessage =
     <ProtocolEngine<Switchable<RaftProtocol, MultiPaxosProtocol, QuePaxaProtocol>> as Engine>::Message;
 
 const SCHEDULE_BYTES_MAX: usize = 4000;

@@ -19,6 +19,8 @@ mod json_gateway;
 mod metered_tables;
 mod peer_protocol;
 #[cfg(test)]
+mod released_messages;
+#[cfg(test)]
 mod tests;
 
 pub use apply::APPLY;

@@ -94,7 +94,7 @@ async fn a_node_that_has_lost_its_directory_returns_only_under_a_new_id(engine: 
     tokio::try_join!(two.shutdown(), four.shutdown()).unwrap();
 }
 
-fn copy_directory(from: &Path, to: &Path) {
+pub(crate) fn copy_directory(from: &Path, to: &Path) {
     std::fs::create_dir(to).unwrap();
     for item in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
         if item.path().is_dir() {

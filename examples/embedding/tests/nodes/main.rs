@@ -32,5 +32,6 @@ mod common;
 mod directories;
 mod divergence;
 mod members;
+mod released_data;
 mod repair;
 mod settings;
