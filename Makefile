@@ -46,13 +46,13 @@ FLAGS ?=
 # Published figures use `dist`.
 PROFILE ?= release
 
-# The only steps that `make test-kubernetes` or `make test-pods` runs, separated by spaces; by default it runs all.
+# The only steps that `make test-kubernetes`, `make test-pods` or `make test-dist` runs, separated by spaces; by default it runs all.
 STEPS ?=
 # A program that `make test-pods` tests instead of building one.
 KV_SERVICE ?=
 
-# The git ref of the build that `make test-upgrade` runs beside this one.
-PREVIOUS ?= f3c374d6
+# The git ref of the build that `make test-upgrade` runs beside this one; by default the commit that has recorded the latest release.
+PREVIOUS ?= $(shell git log -1 --diff-filter=A --format=%h -- 'testing/releases/*/raft.backup')
 # The git ref of a build with an earlier data format and protocol, whose data `make test-upgrade` imports.
 OTHER_FORMAT ?= cfc0396f
 
@@ -63,6 +63,13 @@ BUILD = $(CARGO) build --release --workspace --examples
 # Without RocksDB and jemalloc. All packages are selected for each program, so that their common dependencies get the same
 # features and are compiled once.
 BUILD_DEMO = $(CARGO) build --profile demo --no-default-features $(addprefix --package ,kv-service simulator kv-simulation compare)
+
+# The packages and the published figures use one selection, so the measured code has the features of the shipped code.
+BUILD_DIST = $(CARGO) build --profile dist --locked $(addprefix --package ,kv-service kv-engines compare)
+BUILD_MEASURED = $(if $(filter dist,$(PROFILE)),$(BUILD_DIST),$(CARGO) build --profile $(PROFILE) --workspace --examples)
+
+# The recorded formats of this version.
+RELEASE = testing/releases/$(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 
 # cargo-nextest where it is installed.
 NEXTEST = $(shell $(CARGO) nextest --version 2>/dev/null)
@@ -107,6 +114,9 @@ help:
 	@echo "make test-variation   test, draw and compare a variation of Raft in a crate outside the repository"
 	@echo "make test-features   build the library with each set of its features, and run a cluster with it"
 	@echo "make deb       a Debian package in target/debian; needs cargo-deb"
+	@echo "make dist      a release in target/packages: tarball, Debian package, chart, crates and checksums; needs cargo-deb"
+	@echo "make test-dist [STEPS='programs chart crates']   use these files on a minimal Debian, with Helm, and from another project; needs root"
+	@echo "make record-release   store the data formats and messages of this version, for the tests of later versions"
 	@echo "make mutants   known bugs in a copy of the source, each of which must be found"
 	@echo "make spec [QUICK=1] [SPEC=Raft]   model checking of the TLA+ specifications, and traces against them"
 	@echo "make spec-traces [TRACE_SEEDS=1..4]  only the traces; make spec-mutants tries them on the mutants"
@@ -227,10 +237,26 @@ test-features: deps
 test-variation: deps
 	scripts/test-variation
 
-deb: deps
-	@$(CARGO) deb --version >/dev/null 2>&1 || { echo "cargo-deb is not installed; run: cargo install cargo-deb" >&2; exit 1; }
-	$(CARGO) build --profile dist --locked --package kv-service --bin kv-service
+# CONTRIBUTING.md has the steps of a release.
+.PHONY: dist-program dist test-dist record-release
+dist-program: deps
+	@scripts/check-dist-flags
+	$(BUILD_DIST) --bin kv-service
+
+deb: dist-program
 	scripts/build-deb
+
+dist: dist-program
+	scripts/build-dist $(LIBRARY:%=--package %)
+
+test-dist: deps
+	scripts/test-dist $(STEPS)
+
+# RocksDB's text logs describe the machine, and git keeps no empty folders.
+record-release: deps
+	@test ! -e $(RELEASE) || { echo "error: $(RELEASE) exists, and a release never changes; raise the version first" >&2; exit 1; }
+	$(CARGO) test --release --workspace --lib --tests --bins --examples -- --ignored record_this_release
+	find $(RELEASE) '(' -name 'LOG*' -o -type d -empty ')' -delete
 
 lint: deps
 	scripts/test-find-libclang
@@ -277,9 +303,9 @@ bench: deps
 # What has been measured already is not measured again; FLAGS=--fresh begins anew. etcd and Kubernetes are fetched first, because
 # the first build takes minutes.
 compare: deps
-	$(if $(filter all,$(PLAN))$(findstring -etcd-,$(PLAN))$(findstring separate-clients,$(PLAN))$(findstring kubernetes,$(PLAN)),scripts/get-etcd)
+	$(if $(filter all,$(PLAN))$(findstring -etcd-,$(PLAN))$(findstring aged-store,$(PLAN))$(findstring kubernetes,$(PLAN)),scripts/get-etcd)
 	$(if $(filter all,$(PLAN))$(findstring kubernetes,$(PLAN)),scripts/get-kubernetes)
-	$(CARGO) build --profile $(PROFILE) --workspace --examples --bin kv-engines --bin compare
+	$(BUILD_MEASURED) --bin kv-engines --bin compare
 	target/$(PROFILE)/compare $(addprefix --plan ,$(patsubst all,benches/experiments,$(PLAN))) $(HOSTS:%=--hosts '%') $(AGAINST:%=--against '%') $(FLAGS)
 
 compare-etcd: PLAN = $(wildcard benches/experiments/*-etcd-*.toml)
@@ -287,16 +313,16 @@ compare-etcd: compare
 
 # docs/simulation.md. The profile `release` takes longer to build, runs faster, and has the example engines.
 simulate: PROFILE = demo
-simulate: PLAN = benches/experiments/4-wide-area.toml
+simulate: PLAN = benches/simulations/5-leader-failure.toml
 simulate: SIMULATION = $(if $(filter demo,$(PROFILE)),kv-simulation,kv-engines)
 simulate:
-	$(if $(filter demo,$(PROFILE)),$(BUILD_DEMO),scripts/install-deps && $(CARGO) build --profile $(PROFILE) --workspace --examples) \
+	$(if $(filter demo,$(PROFILE)),$(BUILD_DEMO),scripts/install-deps && $(BUILD_MEASURED)) \
 		--bin $(SIMULATION) --bin compare
 	target/$(PROFILE)/compare --simulated --program target/$(PROFILE)/$(SIMULATION) \
 		$(addprefix --plan ,$(patsubst all,benches/simulations,$(PLAN))) $(AGAINST:%=--against '%') $(FLAGS)
 
 fit: deps
-	$(CARGO) build --profile $(PROFILE) --workspace --examples --bin kv-engines --bin compare
+	$(BUILD_MEASURED) --bin kv-engines --bin compare
 	target/$(PROFILE)/compare --fit $(FLAGS)
 
 # Of these files, docs/comparison keeps only results.json, summary.md and the plots that a page shows.
@@ -309,7 +335,7 @@ site:
 # It measures the program of `make cluster`, and does not wait for a quiet machine, because that cluster may still be running.
 switch: deps
 	$(BUILD) --bin kv-service --bin compare
-	target/release/compare --plan benches/experiments/26-switch.toml --program target/release/kv-service --out target/switch \
+	target/release/compare --plan benches/experiments/10-switch.toml --program target/release/kv-service --out target/switch \
 		--fresh --busy-max 1 $(FLAGS)
 
 schemathesis: deps
