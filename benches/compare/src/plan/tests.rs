@@ -26,7 +26,11 @@ fn parse(text: &str) -> Plan {
 fn every_plan_of_the_project_has_a_question_a_method_and_sources() {
     let plans = Plan::read_all(&root().join("benches/experiments"), &[]).unwrap();
     assert!(plans["0-quick"].primary_case().is_on_curve());
-    assert!(["1-aged-store", "2-client-failover", "3-client-partition"].iter().all(|name| plans[*name].rounds() >= 10));
+    assert!(
+        ["1-aged-store", "2-client-failover", "3-client-partition", "4-slow-leader"]
+            .iter()
+            .all(|name| plans[*name].rounds() >= 10)
+    );
     let mut simulations = Plan::read_all(&root().join("benches/simulations"), &[]).unwrap();
     assert!(simulations.values_mut().all(|plan| plan.rounds() >= 20 && plan.prepare_simulation().is_ok()));
     for (name, plan) in plans.into_iter().chain(simulations) {
