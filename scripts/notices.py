@@ -36,6 +36,8 @@ def notices(packages):
         candidates = folder.rglob("*") if package["links"] else folder.iterdir()
         prefixes = "NOTICE" if is_apache else LICENCE_FILES
         files = sorted(file for file in candidates if file.is_file() and file.name.upper().startswith(prefixes))
+        # In RocksDB the GPL is an alternative to the Apache licence, and in LZ4 it covers programs that are not linked.
+        files = [file for file in files if b"GENERAL PUBLIC LICENSE" not in file.read_bytes()[:200]]
         if is_apache:
             apache.append(name)
         elif not files:
