@@ -110,14 +110,14 @@ fn run(commands: &[&str], directory: &Path) -> String {
 fn the_readmes_commands_work_in_order() {
     let readme = std::fs::read_to_string(root().join("README.md")).unwrap();
     let blocks = console_blocks(&readme);
-    let [demo, use_demo, start, use_it, greeting, _etcdctl, compare, switch, test] = &blocks[..] else {
+    let [demo, use_demo, start, use_it, _etcdctl, switch, test, compare] = &blocks[..] else {
         panic!("test the new commands, too: {blocks:?}")
     };
     let directory = checkout();
 
     let cluster = start_cluster(demo[0], directory.path());
     let printed = run(use_demo, directory.path());
-    assert!(printed.contains(" is killed") && printed.contains("hello again"), "{printed}");
+    assert!(printed.contains(" is partitioned") && printed.contains("hello again"), "{printed}");
     run(&["make diagram"], directory.path());
     let diagram = std::fs::read_to_string(directory.path().join("target/diagram.html")).unwrap();
     assert!(diagram.contains("raft") && diagram.contains("paxos"));
@@ -125,17 +125,15 @@ fn the_readmes_commands_work_in_order() {
 
     let _cluster = start_cluster(start[0], directory.path());
     let printed = run(use_it, directory.path());
-    assert!(printed.contains("node 1 is restarted\n"), "{printed}");
-    assert!(run(greeting, directory.path()).contains("hello, world"));
+    assert!(printed.contains("node 1 is restarted\n") && printed.contains("hello, world"), "{printed}");
 
     // A person types slowly enough for the restarted node to catch up, so the test waits for that.
     let (alias, wait) = (use_it[0], "for _ in {1..100}; do kv engine switch paxos --dry-run && break; sleep 0.1; done");
-    run(&[alias, wait, switch[0]], directory.path());
+    run(&[&[alias, wait], &switch[..]].concat(), directory.path());
     assert!(run(&[alias, "kv status"], directory.path()).contains("paxos cluster"));
 
-    // Tests of their own run these two, and this test is a part of the third.
+    // A test of its own runs the first command, and this test is a part of the second.
     assert_eq!(*compare, ["make compare"]);
-    assert_eq!(switch[1..], ["make switch"]);
     assert_eq!(*test, ["make test"]);
 }
 
@@ -147,18 +145,17 @@ mod needs_etcdctl {
     fn the_readmes_etcdctl_command_reads_what_the_earlier_commands_wrote() {
         let readme = std::fs::read_to_string(root().join("README.md")).unwrap();
         let blocks = console_blocks(&readme);
-        let [_, _, start, use_it, greeting, etcdctl, ..] = &blocks[..] else { panic!("the README lacks commands") };
+        let [_, _, start, use_it, etcdctl, ..] = &blocks[..] else { panic!("the README lacks commands") };
         let directory = checkout();
         let _cluster = start_cluster(start[0], directory.path());
         run(use_it, directory.path());
-        run(greeting, directory.path());
         assert_eq!(run(etcdctl, directory.path()), "greeting\nhello, world\n");
     }
 }
 
 #[test]
-fn the_readmes_program_is_the_example() {
+fn the_readmes_state_machine_is_the_example() {
     let readme = std::fs::read_to_string(root().join("README.md")).unwrap();
     let program = readme.split("```rust\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
-    assert!(include_str!("../src/bin/greeting.rs").ends_with(program), "copy one from the other");
+    assert!(include_str!("../../embedding/src/main.rs").contains(program), "copy one from the other");
 }
