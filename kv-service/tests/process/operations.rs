@@ -135,9 +135,15 @@ fn every_block_names_its_machines_and_every_check_has_its_section() {
 }
 
 #[test]
-fn the_page_names_the_data_format_and_the_protocol_version_of_this_build() {
-    let (format, version) = (storage_rocks::FORMAT, transport_quic::PROTOCOL_VERSION);
-    assert!(read("docs/operations.md").contains(&format!("This build has format {format} and version {version}")));
+fn the_page_on_stability_names_the_formats_of_this_build() {
+    let page = read("docs/stability.md");
+    for row in [
+        format!("| data directories, format {} |", storage_rocks::FORMAT),
+        format!("| the protocol between nodes, version {} |", transport_quic::PROTOCOL_VERSION),
+        format!("| the native client protocol, version {} |", kv_api::wire::PROTOCOL_VERSION),
+    ] {
+        assert!(page.contains(&row), "docs/stability.md has no row that begins with {row}");
+    }
 }
 
 #[test]
