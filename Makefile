@@ -87,6 +87,8 @@ LONG = $(LONG_SIMULATOR) $(LONG_SYSTEM)
 # $(call SELECT,ONLY,EXCEPT) selects the tests, ignored or not, whose names contain a word of ONLY, if any, and no word of EXCEPT.
 SELECT = $(if $(NEXTEST),--run-ignored all -E "all() $$(printf ' - test(%s)' $(2))" $(1),\
 	-- --include-ignored $$(printf ' --skip %s' $(2)) $(1))
+# With cargo-nextest, PART=1/5 runs the first fifth of the long tests.
+PARTITION = $(if $(NEXTEST),$(PART:%=--partition count:%))
 # The short tests mostly wait for timers and processes, so several share a core.
 THREADS = $(shell echo $$((2 * $$(getconf _NPROCESSORS_ONLN))))
 
@@ -178,14 +180,13 @@ test: deps
 test-long: test-long-simulator test-long-system
 
 test-long-simulator: deps
-	$(TEST) --workspace --no-fail-fast -- $(LONG_SIMULATOR)
+	$(TEST) --workspace --no-fail-fast $(PARTITION) -- $(LONG_SIMULATOR)
 	$(BUILD) --bin mutants
 	target/release/mutants --sample
 
-# With cargo-nextest, PART=1/3 runs the first third of the tests.
 test-long-system: deps
 	$(FIND_SKIPPED_TESTS)
-	$(TEST) --workspace --no-fail-fast $(call SELECT,$(LONG_SYSTEM),$(SKIPPED)) $(if $(NEXTEST),$(PART:%=--partition count:%))
+	$(TEST) --workspace --no-fail-fast $(call SELECT,$(LONG_SYSTEM),$(SKIPPED)) $(PARTITION)
 
 .PHONY: test-upgrade test-recovery test-etcd test-kubernetes test-pods deb
 
