@@ -20,7 +20,7 @@ pub(crate) struct Mutant {
     /// The engines whose client history is not linearizable within [`CLIENT_SEEDS_MAX`](crate::runner::CLIENT_SEEDS_MAX) seeds.
     #[serde(default)]
     pub(crate) seen_by_clients: Vec<Engine>,
-    /// Whether `make test` always includes it.
+    /// Whether `make test-long` always includes it.
     #[serde(default)]
     pub(crate) sample: bool,
     pub(crate) edits: Vec<Edit>,

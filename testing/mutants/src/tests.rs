@@ -1,9 +1,13 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::path::Path;
 
-use crate::{catalogue, source};
+use walkdir::WalkDir;
+
+use crate::catalogue::{self, FoundBy};
+use crate::source;
 
 fn here() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -16,4 +20,21 @@ fn every_mutant_applies_to_the_current_source() {
     let names: BTreeSet<_> = mutants.iter().map(|mutant| &mutant.name).collect();
     assert_eq!(names.len(), mutants.len(), "two mutants have one name");
     assert!(mutants.iter().any(|mutant| mutant.sample), "the sample of `make test-long` is empty");
+}
+
+/// Only the full catalogue runs every named test, so a renamed test would otherwise go unnoticed for long.
+#[test]
+fn every_test_that_a_mutant_names_exists() {
+    let folders = ["testing/simulator/tests/scenarios", "engine-quepaxa/tests", "kv/core/src"];
+    let files = folders.iter().flat_map(|folder| WalkDir::new(here().join("../..").join(folder)));
+    let paths = files.map(|file| file.unwrap().into_path()).filter(|path| path.extension() == Some("rs".as_ref()));
+    let source: String = paths.map(|path| fs::read_to_string(path).unwrap()).collect();
+    for mutant in catalogue::read(&here().join("catalogue")).unwrap() {
+        for found_by in mutant.found_by.values() {
+            let FoundBy::Scenario(path) = found_by else { continue };
+            let name = path.rsplit("::").next().unwrap();
+            let exists = ['(', '<'].iter().any(|next| source.contains(&format!("fn {name}{next}")));
+            assert!(exists, "mutant {}: no test is named {name}; correct `found_by`", mutant.name);
+        }
+    }
 }
