@@ -221,6 +221,7 @@ impl Endpoints {
                     }
                 }
             }
+            self.prefer_next(at);
         }
         failures.unavailable_since =
             if available { None } else { failures.unavailable_since.or_else(|| Some(Instant::now())) };
@@ -249,6 +250,11 @@ impl Endpoints {
     async fn wait_until_silent(&self, at: usize, delay: Duration) {
         // Box the probes, to keep the futures of all requests small.
         self.liveness.wait_until_silent(at, delay, |at| Box::pin(self.probe(at))).await;
+        self.prefer_next(at);
+    }
+
+    /// Makes later requests begin behind an endpoint that has failed.
+    fn prefer_next(&self, at: usize) {
         let next = (at + 1) % self.endpoints.len();
         // Another request may have found a working endpoint already.
         let _ = self.preferred.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
@@ -262,11 +268,16 @@ impl Endpoints {
         read_body(String::new(), HeaderMap::new(), response.into_body()).await.is_ok()
     }
 
-    /// Returns the deadline for one endpoint. If the request can be retried elsewhere, a hung node gets only part of
-    /// the timeout.
+    /// Returns the deadline for one endpoint. If the request can be retried elsewhere, a hung node gets only a third of
+    /// the timeout. The limit grows with the time that earlier attempts have taken, because the whole cluster may be
+    /// that slow: with equal limits, every attempt would end just before its commit.
     fn attempt_deadline(&self, call: &Call, now: Instant, deadline: Instant) -> Instant {
-        let is_only_chance = call.retry == Retry::Unsafe || self.endpoints.len() == 1;
-        if is_only_chance { deadline } else { deadline.min(now + (call.timeout / 3).max(ATTEMPT_TIMEOUT_MIN)) }
+        if call.retry == Retry::Unsafe || self.endpoints.len() == 1 {
+            return deadline;
+        }
+        let left = deadline.saturating_duration_since(now);
+        let taken = call.timeout.saturating_sub(left);
+        now + (call.timeout / 3).max(ATTEMPT_TIMEOUT_MIN).max(taken.saturating_mul(3)).min(left)
     }
 
     /// Sends the request to one endpoint, and follows a redirect to the leader. The outer error means that no response

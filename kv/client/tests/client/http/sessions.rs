@@ -60,6 +60,23 @@ async fn a_write_does_not_wait_for_a_hanging_node_until_its_timeout() {
 }
 
 #[tokio::test]
+async fn a_write_succeeds_if_every_node_needs_more_than_a_third_of_its_timeout() {
+    let slow = || [Action::Delay { after: Duration::from_millis(2200), action: Box::new(written()) }];
+    let nodes = [first_node(slow()).await, FakeHttpNode::start(slow()).await, FakeHttpNode::start(slow()).await];
+    assert_eq!(put(&session(&nodes.each_ref()).await, Duration::from_secs(6)).await, Ok(1));
+}
+
+#[tokio::test]
+async fn the_next_write_begins_behind_the_nodes_that_have_used_up_the_timeout() {
+    let (first, second) = (first_node([Action::Hang, Action::Hang]).await, FakeHttpNode::start([Action::Hang]).await);
+    let healthy = FakeHttpNode::start([written()]).await;
+    let session = session(&[&first, &second, &healthy]).await;
+    assert!(matches!(put(&session, Duration::from_secs(2)).await, Err(HttpError::Unknown { .. })));
+    assert_eq!(put(&session, TIMEOUT).await, Ok(1));
+    assert_eq!([&first, &second].map(|node| node.seen().len()), [2, 1], "a hanging node was asked again");
+}
+
+#[tokio::test]
 async fn an_unknown_outcome_stays_unknown_after_later_rejections() {
     let rejected = vec![Action::error(503, "no_leader"); 100];
     let node = first_node([Action::Disconnect].into_iter().chain(rejected)).await;
