@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use kv_client::protocol::{MemberRequest, MembersReply, SwitchRequest};
 use kv_client::{HttpClient, WriteOptions};
-use local_cluster::LocalCluster;
+use local_cluster::{Api, LocalCluster};
 use power_loss::{Clock, Disk, UnsyncedData, library_beside};
 use tokio::net::unix::pipe;
 
@@ -130,18 +130,24 @@ impl Cluster {
         Ok(HttpClient::new(nodes.iter().map(|id| self.processes.http(*id)))?)
     }
 
-    /// Writes over HTTP through these nodes, and with the Rust client through the leader, until both writes succeed.
-    /// Returns how long that took, or `None` if `limit` passes first.
-    pub(crate) async fn serves(&self, nodes: &[u64], limit: Duration) -> Result<Option<Duration>, BoxError> {
+    /// Writes over HTTP through these nodes, and with a new Rust client through the leader, until both writes succeed.
+    /// Returns how long that took, or the client that has not succeeded within `limit`.
+    pub(crate) async fn serves(&self, nodes: &[u64], limit: Duration) -> Result<Result<Duration, Api>, BoxError> {
         let (http, since) = (self.client(nodes)?, Instant::now());
-        let native = self.processes.client_builder(&self.members()).request_timeout(REQUEST_TIMEOUT);
+        let builder = self.processes.client_builder(&self.members()).request_timeout(REQUEST_TIMEOUT);
         let options = WriteOptions { timeout: REQUEST_TIMEOUT, ..WriteOptions::default() };
+        // All attempts use one client. Its first write takes two commits, one of which opens the session. If syncs take
+        // a second, these can outlast the request timeout, so that a new client for each attempt may never succeed.
+        let write_natively = async {
+            let native = within(limit, async || builder.clone().connect().await.ok()).await?;
+            within(limit.saturating_sub(since.elapsed()), async || native.put("served", "yes").await.ok()).await
+        };
         // The two clients run side by side. In a row, their time would grow with the number of APIs.
         let (by_http, by_native) = tokio::join!(
             within(limit, async || http.put(b"served", Bytes::from_static(b"yes"), options).await.ok()),
-            within(limit, async || native.clone().connect().await.ok()?.put("served", "yes").await.ok()),
+            write_natively,
         );
-        Ok(by_http.and(by_native).map(|_| since.elapsed()))
+        Ok(by_http.ok_or(Api::Http).and(by_native.ok_or(Api::Native)).map(|_| since.elapsed()))
     }
 
     /// Waits until all members are ready. Returns the members that are not ready in time.

@@ -37,8 +37,9 @@ pub(crate) async fn perform(cluster: &mut Cluster, step: &Step, findings: &Findi
     worsen_conditions(cluster, step)?;
     let healthy = inject(cluster, step, target, findings).await?;
     let served = cluster.serves(&healthy, SERVICE_LIMIT).await?;
-    if served.is_none() {
-        findings.add(format!("node {target}: {step}: no write through {healthy:?} within {SERVICE_LIMIT:?}"));
+    if let Err(api) = served {
+        let problem = format!("{}: no write through {healthy:?} within {SERVICE_LIMIT:?}", api.name());
+        findings.add(format!("node {target}: {step}: {problem}"));
     }
     tokio::time::sleep_until((since + step.duration).into()).await;
     repair(cluster, step.fault, target)?;
@@ -139,7 +140,7 @@ async fn inject(cluster: &mut Cluster, step: &Step, target: u64, findings: &Find
                 cluster.restart_unread(id).await?;
             }
             // Allow the longer limit, because a restart takes a dozen syncs and the disks may be slow.
-            if cluster.serves(&cluster.members(), RECOVERY_LIMIT).await?.is_none() {
+            if cluster.serves(&cluster.members(), RECOVERY_LIMIT).await?.is_err() {
                 findings.add(format!("nobody reads the nodes' output: no write within {RECOVERY_LIMIT:?}"));
             }
             cluster.processes.kill(target)?;
