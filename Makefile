@@ -176,11 +176,13 @@ test: deps
 	@sed -n '/ is skipped; /p' target/skipped-tests
 
 # testing/long-tests/README.md.
-.PHONY: test-long-simulator test-long-system
-test-long: test-long-simulator test-long-system
+.PHONY: test-long-simulator test-long-mutants test-long-system
+test-long: test-long-simulator test-long-mutants test-long-system
 
 test-long-simulator: deps
 	$(TEST) --workspace --no-fail-fast $(PARTITION) -- $(LONG_SIMULATOR)
+
+test-long-mutants: deps
 	$(BUILD) --bin mutants
 	target/release/mutants --sample
 
