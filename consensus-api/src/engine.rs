@@ -258,6 +258,30 @@ pub enum Input<M> {
     },
 }
 
+impl<M> Input<M> {
+    /// Converts the message of an [`Input::Message`], and keeps any other input.
+    pub fn map<N>(self, convert: impl FnOnce(M) -> N) -> Input<N> {
+        match self {
+            Input::Message { from, message } => Input::Message { from, message: convert(message) },
+            Input::Tick => Input::Tick,
+            Input::Propose { id, data } => Input::Propose { id, data },
+            Input::Read { id, mode } => Input::Read { id, mode },
+            Input::SetTickInterval { every } => Input::SetTickInterval { every },
+            Input::ChangeMembership { id, target } => Input::ChangeMembership { id, target },
+            Input::TransferLeadership { id, to } => Input::TransferLeadership { id, to },
+            Input::SwitchEngine { id, to } => Input::SwitchEngine { id, to },
+            Input::Campaign => Input::Campaign,
+            Input::Persisted { write } => Input::Persisted { write },
+            Input::Applied { through } => Input::Applied { through },
+            Input::EntriesRead { id, entries } => Input::EntriesRead { id, entries },
+            Input::SnapshotInstalled { base, log_time, membership, duplicates } => {
+                Input::SnapshotInstalled { base, log_time, membership, duplicates }
+            }
+            Input::Trimmed { base } => Input::Trimmed { base },
+        }
+    }
+}
+
 /// The actions that the driver must perform. Everything may run in parallel, except that a message waits for the write
 /// that it names.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -60,25 +60,7 @@ impl<E: Engine> EncodedEngine for E {
         let decode = |Data(bytes)| {
             codec::decode_shared(&bytes).unwrap_or_else(|error| panic!("a message cannot be decoded: {error}"))
         };
-        let input = match input {
-            Input::Message { from, message } => Input::Message { from, message: decode(message) },
-            Input::Tick => Input::Tick,
-            Input::Propose { id, data } => Input::Propose { id, data },
-            Input::Read { id, mode } => Input::Read { id, mode },
-            Input::SetTickInterval { every } => Input::SetTickInterval { every },
-            Input::ChangeMembership { id, target } => Input::ChangeMembership { id, target },
-            Input::TransferLeadership { id, to } => Input::TransferLeadership { id, to },
-            Input::SwitchEngine { id, to } => Input::SwitchEngine { id, to },
-            Input::Campaign => Input::Campaign,
-            Input::Persisted { write } => Input::Persisted { write },
-            Input::Applied { through } => Input::Applied { through },
-            Input::EntriesRead { id, entries } => Input::EntriesRead { id, entries },
-            Input::SnapshotInstalled { base, log_time, membership, duplicates } => {
-                Input::SnapshotInstalled { base, log_time, membership, duplicates }
-            }
-            Input::Trimmed { base } => Input::Trimmed { base },
-        };
-        self.step(now, input);
+        self.step(now, input.map(decode));
     }
 
     fn take_encoded(&mut self) -> Effects<Data> {

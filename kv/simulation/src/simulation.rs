@@ -6,7 +6,6 @@ use std::time::Duration;
 use consensus_api::{MonoTime, NodeId, RequestId};
 use kv_relay::Faults;
 use kv_service::ReplicaSettings;
-use replica::ErasedEngine;
 use scenario::{Failure, Link, Scenario};
 use simulator::world::measured::{Costs, NodeSettings, Path};
 use simulator::{Violation, World, WorldConfig};
@@ -62,7 +61,7 @@ pub(crate) enum Event {
 
 pub(crate) struct Simulation<'a> {
     pub(crate) scenario: &'a Scenario,
-    pub(crate) world: World<ErasedEngine>,
+    pub(crate) world: World,
     /// The node that leads when the load begins.
     pub(crate) leader: NodeId,
     pub(crate) front_ends: BTreeMap<NodeId, FrontEnd>,

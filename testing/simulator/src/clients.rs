@@ -47,7 +47,6 @@ use watcher::Watcher;
 pub use workload::{SessionWorkload, Workload};
 
 use crate::checks::Violation;
-use crate::protocol::Protocol;
 use crate::world::{Response, World};
 
 #[derive(Debug)]
@@ -226,7 +225,7 @@ impl Clients {
         self.clients.iter().all(|client| client.op.is_none())
     }
 
-    pub fn wake<P: Protocol>(&mut self, world: &mut World<P>) -> Result<(), ClientError> {
+    pub fn wake(&mut self, world: &mut World) -> Result<(), ClientError> {
         for at in 0..self.clients.len() {
             let now = world.now();
             if self.clients[at].wakes_at > now {
@@ -249,7 +248,7 @@ impl Clients {
         self.keep_alive.as_mut().map_or(Ok(()), |client| client.wake(world))
     }
 
-    pub fn receive_responses<P: Protocol>(&mut self, world: &mut World<P>) -> Result<(), ClientError> {
+    pub fn receive_responses(&mut self, world: &mut World) -> Result<(), ClientError> {
         for response in world.take_responses() {
             let now = world.now();
             if let Some(client) = &mut self.keep_alive

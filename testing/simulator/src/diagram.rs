@@ -23,10 +23,10 @@ pub(crate) use scripted::data_of_script;
 use serde::Serialize;
 
 use crate::faults::plan::FaultPlan;
-use crate::protocol::Protocol;
+use crate::protocol::{EngineKind, Protocol};
 use crate::recording::Recording;
 use crate::schedule::{Case, Knobs, record_case};
-use crate::script::{self, ScriptFile, ScriptFileError};
+use crate::script::{ScriptFile, ScriptFileError};
 
 /// A page that cannot be made.
 #[derive(Debug, thiserror::Error)]
@@ -103,14 +103,17 @@ impl Page {
     ///
     /// # Errors
     /// [`PageError::Script`] if a command cannot run, for example because it names an unknown node.
-    pub fn engine<P: Protocol>(mut self) -> Result<Page, PageError> {
-        let engine = P::label().to_string();
+    pub fn engine<P: Protocol>(self) -> Result<Page, PageError> {
+        self.draw(EngineKind::of::<P>())
+    }
+
+    pub(crate) fn draw(mut self, engine: EngineKind) -> Result<Page, PageError> {
         self.runs.push(match &self.scenario {
-            Scenario::Script(file) => scripted::run(file, engine, script::new_world::<P>)?,
+            Scenario::Script(file) => scripted::run(file, engine)?,
             Scenario::Seed(case, given) => {
-                let (knobs, plan) = given.as_deref().cloned().unwrap_or_else(|| case.draw::<P>());
-                let (recording, failure) = record_case::<P>(case, &knobs, &plan);
-                EngineRun { engine, failure, unmatched_lines: Vec::new(), recording }
+                let (knobs, plan) = given.as_deref().cloned().unwrap_or_else(|| case.draw_for(engine));
+                let (recording, failure) = record_case(engine, case, &knobs, &plan);
+                EngineRun { engine: engine.label.to_string(), failure, unmatched_lines: Vec::new(), recording }
             }
         });
         Ok(self)

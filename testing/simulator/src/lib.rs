@@ -32,10 +32,6 @@
 //! assert!(report.counts.committed > 0);
 //! ```
 
-// The generic functions through which a run enters have `#[inline(never)]`. Only then does rustc let other crates link
-// the optimised copies that this crate has for the built-in engines. The scenarios would otherwise compile the whole
-// simulator again for each engine, which takes four minutes.
-
 // Most names need no comment.
 #![allow(missing_docs)]
 // Some items serve only the command line and the model checker, which WebAssembly lacks.

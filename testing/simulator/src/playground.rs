@@ -3,21 +3,20 @@
 
 use std::path::Path;
 
-use consensus_api::EngineName;
 use engine_multipaxos::MultiPaxos;
 use engine_quepaxa::QuePaxa;
 use engine_raft::Raft;
 
 use crate::diagram::{PageError, data_of_script};
-use crate::protocol::{Protocol, Switching};
-use crate::script::{NewWorld, Script, ScriptFile, ScriptFileError, new_world};
+use crate::protocol::{EngineKind, Protocol, Switching};
+use crate::script::{Script, ScriptFile, ScriptFileError};
 
 /// Engines that run scripts side by side.
 #[derive(Clone, Debug, Default)]
 pub struct Playground {
-    engines: Vec<(EngineName, NewWorld)>,
+    engines: Vec<EngineKind>,
     /// The engines that can switch. Only they run a script with a `switch` command.
-    switching: Vec<(EngineName, NewWorld)>,
+    switching: Vec<EngineKind>,
 }
 
 impl Playground {
@@ -30,7 +29,7 @@ impl Playground {
     #[must_use]
     pub fn engine<P: Protocol>(mut self) -> Playground {
         let list = if P::can_switch() { &mut self.switching } else { &mut self.engines };
-        list.push((P::label(), new_world::<P>));
+        list.push(EngineKind::of::<P>());
         self
     }
 
@@ -50,8 +49,7 @@ impl Playground {
     /// [`PageError::Script`] if the script cannot be parsed, and [`PageError::NoEngine`] if there is no engine.
     pub fn transcript(&self, script: &str) -> Result<String, PageError> {
         let file = parse(script)?;
-        let worlds = self.engines_for(&file)?.iter().map(|(_, new_world)| *new_world);
-        let mut script = Script::of(worlds).map_err(|violation| file.error_at(1, &violation))?;
+        let mut script = Script::of(self.engines_for(&file)?).map_err(|violation| file.error_at(1, &violation))?;
         let mut transcript = String::new();
         if let Err((line, error)) = script.print(&file, &mut |text| transcript.push_str(text)) {
             transcript.push_str(&format!("error: {}\n", file.error_at(line, &error)));
@@ -59,7 +57,7 @@ impl Playground {
         Ok(transcript)
     }
 
-    fn engines_for(&self, file: &ScriptFile) -> Result<&[(EngineName, NewWorld)], PageError> {
+    fn engines_for(&self, file: &ScriptFile) -> Result<&[EngineKind], PageError> {
         // An engine that cannot switch rejects the command with an error that says so.
         let is_switching = (file.switches() || self.engines.is_empty()) && !self.switching.is_empty();
         let engines = if is_switching { &self.switching } else { &self.engines };

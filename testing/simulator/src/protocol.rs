@@ -1,6 +1,8 @@
 //! What the simulator needs from an engine beyond the [`Engine`] trait: descriptions of its messages and what they
 //! claim.
 
+mod any_engine;
+mod any_message;
 pub(crate) mod describe;
 pub(crate) mod entry_data;
 mod erased;
@@ -13,15 +15,13 @@ mod variation;
 use std::fmt;
 use std::hash::Hash;
 
-use consensus_api::{
-    Ballot, Engine, EngineConfig, EngineName, Era, LogId, LogIndex, LogStore, Membership, MonoTime, ReadMode, Rejected,
-    RequestId, SharedEntry, StateMachine,
-};
+use consensus_api::{Ballot, Engine, EngineName, Era, LogId, LogIndex, ReadMode, Rejected, RequestId, SharedEntry};
 use engine_core::forwarding::{AdminRequest, Forwarded};
 use engine_core::probe::Probe;
 use engine_core::{EngineMessage, ProtocolEngine};
-use replica::core::Core;
-use replica::{EngineFactory, ReplicaError};
+
+pub(crate) use any_engine::{AnyCore, EngineKind, Recovery};
+pub use any_message::{AnyMessage, DescribedMessage};
 pub use switchable::Switching;
 
 /// The protocol whose invariants an engine satisfies.
@@ -140,22 +140,6 @@ pub trait Protocol: Engine<Message: Clone + Eq + Hash> {
 
     /// The family of each era.
     const FAMILIES: Families = Families::always(Self::FAMILY);
-
-    /// Whether a world of this engine is [measured](crate::world::measured). It is a constant, so that the code for one
-    /// kind of world is not compiled for the other.
-    #[doc(hidden)]
-    const IS_MEASURED: bool = false;
-
-    /// Recovers the engine of a node. Only a measured world has a `factory`.
-    #[doc(hidden)]
-    fn recover_core(
-        _factory: Option<EngineFactory>,
-        (config, founders): (EngineConfig, Membership),
-        (log, machine, installed): (&impl LogStore, &impl StateMachine, Option<LogId>),
-        now: MonoTime,
-    ) -> Result<Core<Self>, ReplicaError> {
-        replica::recover(config, founders, log, machine, installed, now)
-    }
 
     /// Returns a short description of the message. The first word is the message's name.
     fn describe(message: &Self::Message) -> String;

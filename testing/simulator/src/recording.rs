@@ -16,7 +16,7 @@ use serde::Serialize;
 use self::event::{Kind, RecordedEvent};
 use self::message::{Message, MessageKey};
 pub(crate) use self::node_state::NodeState;
-use crate::protocol::{Protocol, describe};
+use crate::protocol::describe;
 use crate::trace::Event;
 
 #[derive(Debug, Default, Serialize)]
@@ -133,7 +133,7 @@ impl Recorder {
         self.sending_bytes = Some(bytes);
     }
 
-    pub(crate) fn add_event<P: Protocol>(&mut self, at: MonoTime, event: &Event<P::Message>) {
+    pub(crate) fn add_event(&mut self, at: MonoTime, event: &Event) {
         let (number, sending_bytes) = (self.events_seen, self.sending_bytes.take());
         self.events_seen += 1;
         if matches!(event, Event::Role(_, change) if change.role == Role::Leader) {
@@ -148,8 +148,8 @@ impl Recorder {
             Event::Committed(_, entries) => self.count_commit(at, entries),
             _ => {}
         }
-        let mut recorded = RecordedEvent::of::<P>(at, self.step, event);
-        if let Some((key, message)) = Message::of::<P>(event) {
+        let mut recorded = RecordedEvent::of(at, self.step, event);
+        if let Some((key, message)) = Message::of(event) {
             self.link(&mut recorded, key, message, sending_bytes);
         }
         self.push(recorded);

@@ -22,12 +22,10 @@ mod run;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use consensus_api::EngineName;
-
 use crate::checks::panic_text;
 use crate::faults::Profile;
 use crate::faults::plan::FaultPlan;
-use crate::protocol::Protocol;
+use crate::protocol::{EngineKind, Protocol};
 use crate::transcript;
 
 pub use knobs::Knobs;
@@ -76,7 +74,11 @@ impl Case {
 
     /// Draws the parameters and the faults of the run.
     pub fn draw<P: Protocol>(&self) -> (Knobs, FaultPlan) {
-        let knobs = Knobs::draw_for::<P>(self);
+        self.draw_for(EngineKind::of::<P>())
+    }
+
+    pub(crate) fn draw_for(&self, engine: EngineKind) -> (Knobs, FaultPlan) {
+        let knobs = Knobs::draw_for(engine, self);
         let plan = FaultPlan::draw(self.seed, self.profile, knobs.nodes + knobs.spare_nodes);
         (knobs, plan)
     }
@@ -95,19 +97,23 @@ impl fmt::Display for Case {
 }
 
 pub fn run_case<P: Protocol>(case: &Case) -> Result<Report, Box<Failure>> {
-    run_with_trace::<P>(case, EVENTS_MAX).0
+    run_case_with(EngineKind::of::<P>(), case)
+}
+
+pub(crate) fn run_case_with(engine: EngineKind, case: &Case) -> Result<Report, Box<Failure>> {
+    run_with_trace(engine, case, EVENTS_MAX).0
 }
 
 /// Runs a case with these parameters and faults, instead of those that its seed draws.
 pub fn run_plan<P: Protocol>(case: &Case, knobs: &Knobs, plan: &FaultPlan) -> Result<Report, Box<Failure>> {
-    run_plan_with_trace::<P>(case, knobs, plan, EVENTS_MAX).0
+    run_plan_with_trace(EngineKind::of::<P>(), case, knobs, plan, EVENTS_MAX).0
 }
 
 /// Runs a case without the invariants, and checks only that the clients' history is linearizable. Returns a
 /// counterexample.
-pub fn check_clients_only<P: Protocol>(case: &Case) -> Option<String> {
-    let (knobs, plan) = case.draw::<P>();
-    let mut run = Run::<P>::new(case, &knobs, &plan, EVENTS_MAX).ok()?;
+pub(crate) fn check_clients_only(engine: EngineKind, case: &Case) -> Option<String> {
+    let (knobs, plan) = case.draw_for(engine);
+    let mut run = Run::new(engine, case, &knobs, &plan, EVENTS_MAX).ok()?;
     run.world.checks.mute();
     // A run that ends early, by a panic or without progress, still has a history.
     match catch_unwind(AssertUnwindSafe(|| run.execute())) {
@@ -122,7 +128,11 @@ pub fn check_clients_only<P: Protocol>(case: &Case) -> Option<String> {
 
 /// Runs a case and returns all events.
 pub fn replay<P: Protocol>(case: &Case) -> (Result<Report, Box<Failure>>, Vec<String>) {
-    let (outcome, events) = run_with_trace::<P>(case, REPLAYED_EVENTS_MAX);
+    replay_with(EngineKind::of::<P>(), case)
+}
+
+pub(crate) fn replay_with(engine: EngineKind, case: &Case) -> (Result<Report, Box<Failure>>, Vec<String>) {
+    let (outcome, events) = run_with_trace(engine, case, REPLAYED_EVENTS_MAX);
     let events = match &outcome {
         Ok(_) => events,
         Err(failure) => failure.events.clone(),
@@ -130,22 +140,21 @@ pub fn replay<P: Protocol>(case: &Case) -> (Result<Report, Box<Failure>>, Vec<St
     (outcome, events)
 }
 
-fn run_with_trace<P: Protocol>(case: &Case, events_max: usize) -> (Result<Report, Box<Failure>>, Vec<String>) {
-    let (knobs, plan) = case.draw::<P>();
-    run_plan_with_trace::<P>(case, &knobs, &plan, events_max)
+fn run_with_trace(engine: EngineKind, case: &Case, events_max: usize) -> (Result<Report, Box<Failure>>, Vec<String>) {
+    let (knobs, plan) = case.draw_for(engine);
+    run_plan_with_trace(engine, case, &knobs, &plan, events_max)
 }
 
-#[inline(never)]
-fn run_plan_with_trace<P: Protocol>(
+fn run_plan_with_trace(
+    engine: EngineKind,
     case: &Case,
     knobs: &Knobs,
     plan: &FaultPlan,
     events_max: usize,
 ) -> (Result<Report, Box<Failure>>, Vec<String>) {
-    let engine: EngineName = P::label();
     let failure = |what, events, history| {
         Box::new(Failure {
-            engine,
+            engine: engine.label,
             case: case.clone(),
             what,
             knobs: Box::new(knobs.clone()),
@@ -154,7 +163,7 @@ fn run_plan_with_trace<P: Protocol>(
             history,
         })
     };
-    let mut run = match Run::<P>::new(case, knobs, plan, events_max) {
+    let mut run = match Run::new(engine, case, knobs, plan, events_max) {
         Ok(run) => run,
         Err(violation) => return (Err(failure(violation.to_string(), Vec::new(), Vec::new())), Vec::new()),
     };
@@ -162,11 +171,11 @@ fn run_plan_with_trace<P: Protocol>(
     let what = match catch_unwind(AssertUnwindSafe(|| run.execute())) {
         Ok(Ok(ending)) => {
             let report = run.report(case, ending);
-            return (Ok(report), transcript::timed_lines::<P>(&run.world.trace().take()));
+            return (Ok(report), transcript::timed_lines(&run.world.trace().take()));
         }
         Ok(Err(error)) => error.to_string(),
         Err(panic) => panic_text(&*panic),
     };
-    let events = transcript::timed_lines::<P>(&run.world.trace().take());
+    let events = transcript::timed_lines(&run.world.trace().take());
     (Err(failure(what, events, run.clients.history().to_vec())), Vec::new())
 }

@@ -35,8 +35,7 @@ use goldenscript::{Context, Runner};
 use kv_machine::{Command as KvCommand, Expect};
 
 use crate::checks::{Violation, panic_text};
-use crate::protocol::Protocol;
-use crate::recording::Recording;
+use crate::protocol::EngineKind;
 use crate::transcript;
 use crate::world::{Survivors, World, WorldConfig};
 
@@ -82,31 +81,11 @@ impl ScriptError {
     }
 }
 
-/// The world of one engine, as a script drives it.
-pub(crate) trait ScriptedWorld {
-    fn engine(&self) -> EngineName;
-
-    /// Runs a command, and returns its transcript.
-    fn perform(&mut self, command: &Command) -> Result<Vec<String>, ScriptError>;
-
-    /// Records the next commands, with up to `events_max` events.
-    fn record_commands(&mut self, events_max: u64);
-
-    fn finish_recording(&mut self) -> Recording;
-}
-
-/// Creates the default world of some engine.
-pub(crate) type NewWorld = fn() -> Result<Box<dyn ScriptedWorld>, Violation>;
-
-#[inline(never)]
-pub(crate) fn new_world<P: Protocol>() -> Result<Box<dyn ScriptedWorld>, Violation> {
-    Ok(Box::new(start::<P>(WorldConfig::default())?))
-}
-
-fn start<P: Protocol>(mut config: WorldConfig) -> Result<World<P>, Violation> {
-    config.commits_alone = config.commits_alone.filter(|_| P::ENGINES.iter().all(|it| it.has_flexible_quorums));
-    let mut world = World::new(config)?;
-    world.checks.skip(P::SKIPPED_CHECKS);
+/// Starts the world of a script.
+pub(crate) fn start(engine: EngineKind, mut config: WorldConfig) -> Result<World, Violation> {
+    config.commits_alone = config.commits_alone.filter(|_| engine.engines.iter().all(|it| it.has_flexible_quorums));
+    let mut world = World::of(engine, config)?;
+    world.checks.skip(engine.skipped_checks);
     if let Some(node) = world.config.commits_alone {
         // The checks would reject the first commit without a majority. They let it pass here, and fail once it is lost.
         world.checks.set_write_quorum(world.config.write_quorum_of(node));
@@ -115,16 +94,13 @@ fn start<P: Protocol>(mut config: WorldConfig) -> Result<World<P>, Violation> {
     Ok(world)
 }
 
-impl<P: Protocol> ScriptedWorld for World<P> {
-    fn engine(&self) -> EngineName {
-        P::label()
-    }
-
-    fn perform(&mut self, command: &Command) -> Result<Vec<String>, ScriptError> {
+impl World {
+    /// Runs a command, and returns its transcript.
+    pub(crate) fn run_command(&mut self, command: &Command) -> Result<Vec<String>, ScriptError> {
         command.check_ranges()?;
         let outcome = catch_unwind(AssertUnwindSafe(|| {
             if let Some(config) = command.new_cluster() {
-                *self = start(config)?;
+                *self = start(self.engine, config)?;
                 return Ok(Vec::new());
             }
             let outcome = perform(self, command);
@@ -137,37 +113,30 @@ impl<P: Protocol> ScriptedWorld for World<P> {
         }
         outcome.unwrap_or_else(|panic| Err(ScriptError::Panic(panic_text(&*panic))))
     }
-
-    fn record_commands(&mut self, events_max: u64) {
-        self.start_recording(0..events_max);
-    }
-
-    fn finish_recording(&mut self) -> Recording {
-        self.recorder.take().map(|recorder| recorder.finish()).unwrap_or_default()
-    }
 }
 
 /// Runs each command with several engines, and combines their transcripts.
 pub struct Script {
-    worlds: Vec<Box<dyn ScriptedWorld>>,
+    worlds: Vec<World>,
 }
 
 impl Script {
     /// Creates the runner of the golden scripts, with Raft and Multi-Paxos.
     pub fn new() -> Result<Script, Violation> {
-        Script::of([new_world::<Raft> as NewWorld, new_world::<MultiPaxos>])
+        Script::of(&[EngineKind::of::<Raft>(), EngineKind::of::<MultiPaxos>()])
     }
 
-    pub(crate) fn of(engines: impl IntoIterator<Item = NewWorld>) -> Result<Script, Violation> {
-        Ok(Script { worlds: engines.into_iter().map(|new_world| new_world()).collect::<Result<_, _>>()? })
+    pub(crate) fn of(engines: &[EngineKind]) -> Result<Script, Violation> {
+        let worlds = engines.iter().map(|engine| start(*engine, WorldConfig::default()));
+        Ok(Script { worlds: worlds.collect::<Result<_, _>>()? })
     }
 
     pub(crate) fn perform(&mut self, command: &Command) -> Result<String, ScriptError> {
         let mut outputs = Vec::new();
         for world in &mut self.worlds {
-            let engine = world.engine();
+            let engine = world.engine.label;
             let lines =
-                world.perform(command).map_err(|error| ScriptError::OfEngine { engine, error: error.into() })?;
+                world.run_command(command).map_err(|error| ScriptError::OfEngine { engine, error: error.into() })?;
             outputs.push((engine, lines));
         }
         if command.needs_messages() && outputs.iter().all(|(_, lines)| lines.is_empty()) {
@@ -204,7 +173,7 @@ impl Runner for Script {
 }
 
 /// Runs a command in one world, and returns its transcript.
-fn perform<P: Protocol>(world: &mut World<P>, command: &Command) -> Result<Vec<String>, ScriptError> {
+fn perform(world: &mut World, command: &Command) -> Result<Vec<String>, ScriptError> {
     for node in command.nodes() {
         if world.disk(NodeId(node)).is_none() {
             return Err(ScriptError::NoSuchNode(node));
@@ -217,10 +186,10 @@ fn perform<P: Protocol>(world: &mut World<P>, command: &Command) -> Result<Vec<S
     }
     world.run_internal_events()?;
     let events = world.trace().take();
-    Ok(if command.is_brief() { summary::lines::<P>(&events) } else { transcript::lines::<P>(&events) })
+    Ok(if command.is_brief() { summary::lines(&events) } else { transcript::lines(&events) })
 }
 
-fn act<P: Protocol>(world: &mut World<P>, command: &Command) -> Result<(), ScriptError> {
+fn act(world: &mut World, command: &Command) -> Result<(), ScriptError> {
     match command {
         Command::Tick(nodes) => nodes.iter().try_for_each(|node| world.tick(NodeId(*node)))?,
         Command::Elapse(ms) => world.elapse(Duration::from_millis(*ms))?,
@@ -249,7 +218,7 @@ fn act<P: Protocol>(world: &mut World<P>, command: &Command) -> Result<(), Scrip
         }
         Command::Switch { to, node } => {
             let node = target_node(world, *node)?;
-            world.switch_engine(node, find_engine(to, &P::ENGINES.names())?)?;
+            world.switch_engine(node, find_engine(to, &world.engine.engines.names())?)?;
         }
         Command::Deliver { .. } => {
             world.deliver_matching(&command.packet_filter())?;
@@ -278,7 +247,7 @@ fn act<P: Protocol>(world: &mut World<P>, command: &Command) -> Result<(), Scrip
     Ok(())
 }
 
-fn change_links<P: Protocol>(world: &mut World<P>, command: &Command) {
+fn change_links(world: &mut World, command: &Command) {
     for (from, to) in command.links(&world.ids()) {
         match command {
             Command::Delay { ms, .. } => world.delay_link(from, to, *ms),
@@ -291,11 +260,11 @@ fn change_links<P: Protocol>(world: &mut World<P>, command: &Command) {
     }
 }
 
-fn target_node<P: Protocol>(world: &World<P>, named: Option<u64>) -> Result<NodeId, ScriptError> {
+fn target_node(world: &World, named: Option<u64>) -> Result<NodeId, ScriptError> {
     resolve(world, named.map_or(Target::Leader, Target::Node))
 }
 
-fn resolve<P: Protocol>(world: &World<P>, target: Target) -> Result<NodeId, ScriptError> {
+fn resolve(world: &World, target: Target) -> Result<NodeId, ScriptError> {
     match target {
         Target::Node(node) => Ok(NodeId(node)),
         Target::Leader => world.leader().ok_or(ScriptError::NoLeader),
@@ -307,7 +276,7 @@ fn resolve<P: Protocol>(world: &World<P>, target: Target) -> Result<NodeId, Scri
     }
 }
 
-fn run<P: Protocol>(world: &mut World<P>, span: Duration, until: Option<Until>) -> Result<(), Violation> {
+fn run(world: &mut World, span: Duration, until: Option<Until>) -> Result<(), Violation> {
     let before = world.counts();
     let last_committed = world.last_committed();
     world.run_until_done(world.now() + span, &|world| match until {
@@ -337,7 +306,7 @@ fn put(key: String, value_bytes: Option<usize>) -> Result<Bytes, CodecError> {
     KvCommand::Put { value, key, expect: Expect::Any }.encode()
 }
 
-fn statuses<P: Protocol>(world: &World<P>) -> Vec<String> {
+fn statuses(world: &World) -> Vec<String> {
     let line = |node: NodeId| {
         let Some(status) = world.status(node) else { return format!("{node} is down") };
         let role_text = transcript::role_text(status.role, status.leader);
@@ -348,7 +317,7 @@ fn statuses<P: Protocol>(world: &World<P>) -> Vec<String> {
     world.ids().into_iter().map(line).collect()
 }
 
-fn logs<P: Protocol>(world: &World<P>) -> Vec<String> {
+fn logs(world: &World) -> Vec<String> {
     let line = |node: NodeId| {
         let Some(disk) = world.disk(node) else { return String::new() };
         let entries = disk.durable_entries();

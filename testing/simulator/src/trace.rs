@@ -13,6 +13,7 @@ use crate::checks::{SessionNews, StoreNews};
 use crate::disk::DiskError;
 use crate::faults::ResidualFault;
 use crate::faults::plan::{FaultKind, RequiredFault};
+use crate::protocol::AnyMessage;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum DropReason {
@@ -24,21 +25,14 @@ pub enum DropReason {
     NotConnected,
 }
 
-#[derive(Debug, PartialEq, Eq, Hash)]
-pub struct Packet<M> {
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Packet<M = AnyMessage> {
     pub from: NodeId,
     pub to: NodeId,
     pub lane: Lane,
     /// The disks of both ends when the packet was sent. After a disk is replaced, the packet is not delivered.
     pub stores: (StoreId, StoreId),
     pub message: Arc<M>,
-}
-
-// A derived impl would require `M: Clone`.
-impl<M> Clone for Packet<M> {
-    fn clone(&self) -> Packet<M> {
-        Packet { from: self.from, to: self.to, lane: self.lane, stores: self.stores, message: self.message.clone() }
-    }
 }
 
 /// How a node confirmed that it could serve a read.
@@ -56,7 +50,7 @@ pub enum ReadPath {
 
 /// An event of a run. [`transcript`](crate::transcript) describes it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Event<M> {
+pub enum Event {
     Ticked(NodeId),
     Campaigned(NodeId),
     Proposed(RequestId, bytes::Bytes),
@@ -70,8 +64,8 @@ pub enum Event<M> {
     Transferred(NodeId),
     ReadRequested(RequestId, ReadMode),
     StaleRead(NodeId),
-    Received(Packet<M>),
-    Duplicated(Packet<M>),
+    Received(Packet),
+    Duplicated(Packet),
     Synced(NodeId, WriteId),
     Applied(NodeId, LogIndex),
     EntriesRead(NodeId, usize),
@@ -115,8 +109,8 @@ pub enum Event<M> {
         found: usize,
         kept: usize,
     },
-    Sent(Packet<M>),
-    Dropped(Packet<M>, DropReason),
+    Sent(Packet),
+    Dropped(Packet, DropReason),
     Wrote(NodeId, Write),
     Role(NodeId, RoleChange),
     Committed(NodeId, Vec<SharedEntry>),
@@ -258,7 +252,7 @@ impl Counts {
         required.0.iter().map(|kind| self.of(*kind)).sum()
     }
 
-    fn count<M>(&mut self, event: &Event<M>) {
+    fn count(&mut self, event: &Event) {
         self.events += 1;
         match event {
             Event::Role(_, change) if change.role == Role::Leader => self.elections += 1,
@@ -400,19 +394,19 @@ impl Hasher for Fingerprint {
 
 /// The latest events since the last call of [`Trace::take`], and a fingerprint of all events.
 #[derive(Debug)]
-pub struct Trace<M> {
-    events: VecDeque<(MonoTime, Event<M>)>,
+pub struct Trace {
+    events: VecDeque<(MonoTime, Event)>,
     events_max: usize,
     fingerprint: Fingerprint,
     counts: Counts,
 }
 
-impl<M: Hash> Trace<M> {
-    pub(crate) fn new(events_max: usize) -> Trace<M> {
+impl Trace {
+    pub(crate) fn new(events_max: usize) -> Trace {
         Trace { events: VecDeque::new(), events_max, fingerprint: Fingerprint::default(), counts: Counts::default() }
     }
 
-    pub(crate) fn record(&mut self, at: MonoTime, event: Event<M>) {
+    pub(crate) fn record(&mut self, at: MonoTime, event: Event) {
         (at, &event).hash(&mut self.fingerprint);
         self.counts.count(&event);
         if self.events.len() == self.events_max {
@@ -421,7 +415,7 @@ impl<M: Hash> Trace<M> {
         self.events.push_back((at, event));
     }
 
-    pub fn take(&mut self) -> Vec<(MonoTime, Event<M>)> {
+    pub fn take(&mut self) -> Vec<(MonoTime, Event)> {
         self.events.drain(..).collect()
     }
 

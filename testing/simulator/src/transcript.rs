@@ -11,7 +11,6 @@ use consensus_api::{MonoTime, NodeId, ReadMode, Role, RoleChange, Write, decode_
 
 use crate::checks::{SessionNews, StoreNews};
 use crate::faults::ResidualFault;
-use crate::protocol::Protocol;
 use crate::protocol::describe::entry;
 pub use crate::protocol::describe::{command, entries, members, payload};
 use crate::trace::{DropReason, Event, Packet, ReadPath};
@@ -56,8 +55,8 @@ fn strike_through(text: &str) -> String {
     text.chars().flat_map(|c| [c, '\u{336}']).collect()
 }
 
-fn packet<P: Protocol>(packet: &Packet<P::Message>) -> String {
-    format!("{} → {} {}", packet.from, packet.to, P::describe(&packet.message))
+fn packet(packet: &Packet) -> String {
+    format!("{} → {} {}", packet.from, packet.to, packet.message.describe())
 }
 
 /// A read mode, as scripts spell it.
@@ -115,7 +114,7 @@ fn residual_fault(how: ResidualFault) -> String {
     }
 }
 
-fn cause<P: Protocol>(event: &Event<P::Message>) -> Option<String> {
+fn cause(event: &Event) -> Option<String> {
     Some(match event {
         Event::Ticked(node) => format!("{node} ticks"),
         Event::Campaigned(node) => format!("{node} receives a request to campaign"),
@@ -136,9 +135,9 @@ fn cause<P: Protocol>(event: &Event<P::Message>) -> Option<String> {
         Event::Watched(node, changes) => format!("{node} sends {changes} changes to a watch"),
         Event::WatchCompacted(node, first) => format!("{node} refuses a watch: its changes begin at revision {first}"),
         Event::Received(Packet { from, to, message, .. }) => {
-            format!("{to} receives {} from {from}", P::name(message))
+            format!("{to} receives {} from {from}", message.name())
         }
-        Event::Duplicated(duplicated) => format!("{} is duplicated", packet::<P>(duplicated)),
+        Event::Duplicated(duplicated) => format!("{} is duplicated", packet(duplicated)),
         Event::Synced(node, write) => format!("{node} syncs {write}"),
         Event::Applied(node, index) => format!("{node} applied {index}"),
         Event::EntriesRead(node, count) => format!("{node} has read {count} entries from its log"),
@@ -186,10 +185,10 @@ pub(crate) fn drop_reason(why: DropReason) -> &'static str {
     }
 }
 
-fn effect<P: Protocol>(event: &Event<P::Message>) -> String {
+fn effect(event: &Event) -> String {
     match event {
-        Event::Sent(sent) => packet::<P>(sent),
-        Event::Dropped(lost, why) => format!("{} ({})", strike_through(&packet::<P>(lost)), drop_reason(*why)),
+        Event::Sent(sent) => packet(sent),
+        Event::Dropped(lost, why) => format!("{} ({})", strike_through(&packet(lost)), drop_reason(*why)),
         Event::Wrote(node, it) => format!("{node} {}", write(it)),
         Event::Role(node, RoleChange { role, leader, ballot }) => {
             format!("{node} {}, at {ballot}", role_text(*role, *leader))
@@ -221,45 +220,45 @@ fn effect<P: Protocol>(event: &Event<P::Message>) -> String {
         Event::TransferStarted(node) => format!("{node} starts sending a snapshot"),
         Event::TransferSent(from, to, words) => format!("{from} → {to} {words}"),
         Event::TransferDropped(from, to, words, _) => strike_through(&format!("{from} → {to} {words}")),
-        other => cause::<P>(other).unwrap_or_default(),
+        other => cause(other).unwrap_or_default(),
     }
 }
 
 /// Returns whether the event is a cause, and its line without indentation.
-pub(crate) fn line<P: Protocol>(event: &Event<P::Message>) -> (bool, String) {
-    cause::<P>(event).map_or_else(|| (false, effect::<P>(event)), |line| (true, line))
+pub(crate) fn line(event: &Event) -> (bool, String) {
+    cause(event).map_or_else(|| (false, effect(event)), |line| (true, line))
 }
 
 /// Returns one line for each event, omitting ticks and applied entries that have no effect.
-pub fn lines<P: Protocol>(events: &[(MonoTime, Event<P::Message>)]) -> Vec<String> {
+pub fn lines(events: &[(MonoTime, Event)]) -> Vec<String> {
     let mut lines = Vec::new();
     let mut events = events.iter().map(|(_, event)| event).peekable();
     while let Some(event) = events.next() {
-        match cause::<P>(event) {
+        match cause(event) {
             Some(line) => {
-                let has_effect = events.peek().is_some_and(|next| cause::<P>(next).is_none());
+                let has_effect = events.peek().is_some_and(|next| cause(next).is_none());
                 let is_minor = matches!(event, Event::Ticked(_) | Event::Applied(..));
                 if has_effect || !is_minor {
                     lines.push(line);
                 }
             }
-            None => lines.push(format!("  {}", effect::<P>(event))),
+            None => lines.push(format!("  {}", effect(event))),
         }
     }
     lines
 }
 
 /// Returns one line for each event, with its time.
-pub fn timed_lines<P: Protocol>(events: &[(MonoTime, Event<P::Message>)]) -> Vec<String> {
-    let line = |(at, event): &(MonoTime, Event<P::Message>)| match cause::<P>(event) {
+pub fn timed_lines(events: &[(MonoTime, Event)]) -> Vec<String> {
+    let line = |(at, event): &(MonoTime, Event)| match cause(event) {
         Some(cause) => format!("{at} {cause}"),
-        None => format!("{at}   {}", effect::<P>(event)),
+        None => format!("{at}   {}", effect(event)),
     };
     events.iter().map(line).collect()
 }
 
 /// Whether a summary shows the event.
-pub fn is_important<M>(event: &Event<M>) -> bool {
+pub fn is_important(event: &Event) -> bool {
     !matches!(
         event,
         Event::Ticked(_)

@@ -59,7 +59,7 @@ use crate::disk::Disk;
 use crate::faults::atlas::FaultAtlas;
 use crate::network::Network;
 pub use crate::network::{LinkFaults, Shape, SpanUs};
-use crate::protocol::Protocol;
+use crate::protocol::{AnyMessage, EngineKind, Protocol};
 use crate::recording::Recorder;
 use crate::trace::{Counts, Event, Trace};
 
@@ -166,7 +166,7 @@ pub(crate) fn member(node: NodeId, store: StoreId) -> Member {
     Member { address: format!("node-{node}:1"), store, priority: 0 }
 }
 
-pub(crate) fn disks<P: Protocol>(nodes: &BTreeMap<NodeId, SimulatedNode<P>>) -> Vec<IdentifiedDisk<'_>> {
+pub(crate) fn disks(nodes: &BTreeMap<NodeId, SimulatedNode>) -> Vec<IdentifiedDisk<'_>> {
     nodes.values().flat_map(SimulatedNode::disks).collect()
 }
 
@@ -174,15 +174,16 @@ pub(crate) fn disks<P: Protocol>(nodes: &BTreeMap<NodeId, SimulatedNode<P>>) -> 
 const EVENTS_PER_INSTANT_MAX: u32 = 200_000;
 
 #[derive(Debug)]
-pub struct World<P: Protocol> {
+pub struct World {
+    pub(crate) engine: EngineKind,
     pub(crate) config: WorldConfig,
     pub(crate) now: MonoTime,
     pub(crate) random: SeededRandom,
-    pub(crate) nodes: BTreeMap<NodeId, SimulatedNode<P>>,
+    pub(crate) nodes: BTreeMap<NodeId, SimulatedNode>,
     pub(crate) network: Network,
-    pub(crate) queue: EventQueue<P::Message>,
+    pub(crate) queue: EventQueue,
     pub(crate) checks: Checks,
-    pub(crate) trace: Trace<P::Message>,
+    pub(crate) trace: Trace,
     pub(crate) recorder: Option<Box<Recorder>>,
     pub(crate) atlas: FaultAtlas,
     pub(crate) faults: ActiveFaults,
@@ -192,7 +193,8 @@ pub struct World<P: Protocol> {
     /// The number of chosen membership changes that have been traced.
     pub(crate) memberships_traced: usize,
     pub(crate) responses: Option<Vec<Response>>,
-    measured: Measured<P::Message>,
+    is_measured: bool,
+    measured: Measured,
     events_this_instant: u32,
 }
 
@@ -207,23 +209,27 @@ fn draw_clock(config: &WorldConfig, random: &mut SeededRandom) -> Clock {
     Clock::new(offset, drift_ppm)
 }
 
-impl<P: Protocol> World<P> {
+impl World {
     /// Starts all nodes with empty disks.
-    #[inline(never)]
-    pub fn new(config: WorldConfig) -> Result<World<P>, Violation> {
-        World::with(config, Measured::new(measured::Costs::default(), Vec::new()))
+    pub fn new<P: Protocol>(config: WorldConfig) -> Result<World, Violation> {
+        World::of(EngineKind::of::<P>(), config)
     }
 
-    fn with(config: WorldConfig, measured: Measured<P::Message>) -> Result<World<P>, Violation> {
+    pub(crate) fn of(engine: EngineKind, config: WorldConfig) -> Result<World, Violation> {
+        World::with(engine, config, None)
+    }
+
+    fn with(engine: EngineKind, config: WorldConfig, measured: Option<Measured>) -> Result<World, Violation> {
         let mut random = SeededRandom::new(config.seed);
         let ids: Vec<NodeId> = (1..=config.all_nodes()).map(NodeId).collect();
         let nodes = ids.iter().map(|id| (*id, SimulatedNode::new(*id, draw_clock(&config, &mut random))));
         let mut world = World {
+            engine,
             now: MonoTime::default(),
             nodes: nodes.collect(),
             network: Network::new(config.all_nodes(), config.links),
             queue: EventQueue::new(),
-            checks: Checks::new(P::FAMILIES, config.founders(), config.options.number(&RECONFIGURATION_WINDOW)),
+            checks: Checks::new(engine.families, config.founders(), config.options.number(&RECONFIGURATION_WINDOW)),
             trace: Trace::new(config.trace_max),
             recorder: None,
             atlas: FaultAtlas::new(config.founders(), config.write_quorum),
@@ -233,7 +239,8 @@ impl<P: Protocol> World<P> {
             pending_reads: BTreeMap::new(),
             request_log: RequestLog::default(),
             responses: None,
-            measured,
+            is_measured: measured.is_some(),
+            measured: measured.unwrap_or_else(|| Measured::new(measured::Costs::default(), Vec::new())),
             events_this_instant: 0,
             random,
             config,
@@ -249,7 +256,6 @@ impl<P: Protocol> World<P> {
         Ok(world)
     }
 
-    #[inline(never)]
     pub(crate) fn start(&mut self, id: NodeId) -> Result<(), Violation> {
         let founders = self.config.founders();
         let store = self.store(id);
@@ -267,11 +273,11 @@ impl<P: Protocol> World<P> {
         };
         let now = self.now;
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
-        if let Err(error) = node.start(settings.map(|it| it.engine), config, founders, &self.config, now) {
+        if let Err(error) = node.start(self.engine, settings.map(|it| it.engine), config, founders, &self.config, now) {
             return self.handle_failed_start(id, &error);
         }
         self.atlas.mark_up(id);
-        if !P::IS_MEASURED {
+        if !self.is_measured {
             self.check_start(id)?;
         }
         // The last process may have crashed between a snapshot and the trim.
@@ -332,7 +338,7 @@ impl<P: Protocol> World<P> {
         self.nodes.get(&node).map(|node| &node.disk)
     }
 
-    pub fn trace(&mut self) -> &mut Trace<P::Message> {
+    pub fn trace(&mut self) -> &mut Trace {
         &mut self.trace
     }
 
@@ -361,7 +367,7 @@ impl<P: Protocol> World<P> {
 
     /// Returns the running leader with the highest ballot.
     pub fn leader(&self) -> Option<NodeId> {
-        let leads = |node: &SimulatedNode<P>| node.status().filter(|status| status.role == Role::Leader);
+        let leads = |node: &SimulatedNode| node.status().filter(|status| status.role == Role::Leader);
         self.nodes.values().filter_map(|node| Some((leads(node)?.ballot, node.id))).max().map(|(_, id)| id)
     }
 
@@ -369,17 +375,17 @@ impl<P: Protocol> World<P> {
         self.process(node).is_some_and(|process| !process.paused)
     }
 
-    pub(crate) fn process(&self, node: NodeId) -> Option<&Process<P>> {
+    pub(crate) fn process(&self, node: NodeId) -> Option<&Process> {
         self.nodes.get(&node)?.process.as_ref()
     }
 
-    pub(crate) fn process_mut(&mut self, node: NodeId) -> Option<&mut Process<P>> {
+    pub(crate) fn process_mut(&mut self, node: NodeId) -> Option<&mut Process> {
         self.touch(node);
         self.nodes.get_mut(&node)?.process.as_mut()
     }
 
-    pub(crate) fn record(&mut self, event: Event<P::Message>) {
-        if P::IS_MEASURED {
+    pub(crate) fn record(&mut self, event: Event) {
+        if self.is_measured {
             return;
         }
         self.record_event(&event);
@@ -388,7 +394,7 @@ impl<P: Protocol> World<P> {
     }
 }
 
-impl<P: Protocol> World<P> {
+impl World {
     /// Runs all events up to this time.
     pub fn run_until(&mut self, until: MonoTime) -> Result<(), Violation> {
         while self.run_next(until, Scope::Everything)? {}
@@ -451,11 +457,10 @@ impl<P: Protocol> World<P> {
     }
 
     /// Runs the earliest event or timer up to this time. Returns false if there is none.
-    #[inline(never)]
     fn run_next(&mut self, until: MonoTime, scope: Scope) -> Result<bool, Violation> {
         let task = self.queue.first(scope);
-        let due = |node: &SimulatedNode<P>| node.wakes_at().into_iter().chain(node.next_transfer()).min();
-        let timer = match P::IS_MEASURED {
+        let due = |node: &SimulatedNode| node.wakes_at().into_iter().chain(node.next_transfer()).min();
+        let timer = match self.is_measured {
             true => self.first_timer(),
             false => self.nodes.values().filter_map(|node| Some((due(node)?.max(self.now), node.id))).min(),
         };
@@ -479,7 +484,6 @@ impl<P: Protocol> World<P> {
         }
     }
 
-    #[inline(never)]
     fn perform(&mut self, key: QueueKey) -> Result<(), Violation> {
         self.advance_to(key.0);
         let Some(task) = self.queue.take(key) else { return Ok(()) };
@@ -493,10 +497,10 @@ impl<P: Protocol> World<P> {
         self.hold_while_busy(task).map_or(Ok(()), |task| self.run_task(task))
     }
 
-    pub(crate) fn run_task(&mut self, task: Task<P::Message>) -> Result<(), Violation> {
+    pub(crate) fn run_task(&mut self, task: Task) -> Result<(), Violation> {
         let node = task.node();
         let Some(task) = self.hold_write(node, task) else { return Ok(()) };
-        let is_current = |world: &World<P>, boot| world.nodes.get(&node).is_some_and(|node| node.boot == boot);
+        let is_current = |world: &World, boot| world.nodes.get(&node).is_some_and(|node| node.boot == boot);
         match task {
             Task::Deliver(packet) => self.deliver(packet),
             Task::DeliverTransfer(packet) => self.deliver_transfer(packet),
@@ -536,7 +540,7 @@ impl<P: Protocol> World<P> {
     }
 }
 
-impl<P: Protocol> World<P> {
+impl World {
     /// Proposes a command at a node. Returns `None` if the node is down or paused.
     pub fn propose(&mut self, node: NodeId, data: Bytes) -> Result<Option<RequestId>, Violation> {
         let Some(id) = self.issue_request(node, Some(data.clone())) else { return Ok(None) };
@@ -560,12 +564,7 @@ impl<P: Protocol> World<P> {
     }
 
     /// Passes a client's request to its node, as soon as the node is not busy.
-    pub(crate) fn request(
-        &mut self,
-        id: RequestId,
-        cause: Event<P::Message>,
-        input: Input<P::Message>,
-    ) -> Result<(), Violation> {
+    pub(crate) fn request(&mut self, id: RequestId, cause: Event, input: Input<AnyMessage>) -> Result<(), Violation> {
         let boot = self.nodes.get(&id.origin).map_or(0, |node| node.boot);
         let task = Task::Request { node: id.origin, boot, request: Box::new((cause, input)) };
         self.hold_while_busy(task).map_or(Ok(()), |task| self.run_task(task))
@@ -577,7 +576,8 @@ impl<P: Protocol> World<P> {
     }
 
     fn issue_request(&mut self, id: NodeId, command: Option<Bytes>) -> Option<RequestId> {
-        let request = IssuedRequest { committed: self.last_committed(), command: command.filter(|_| !P::IS_MEASURED) };
+        let request =
+            IssuedRequest { committed: self.last_committed(), command: command.filter(|_| !self.is_measured) };
         self.process_mut(id).filter(|process| !process.paused).map(|process| process.next_request(id, request))
     }
 }

@@ -19,7 +19,6 @@ use super::lease_expirer::LeaseExpirer;
 use super::propose::propose;
 use crate::checks::Violation;
 use crate::exemptions::Exemption;
-use crate::protocol::Protocol;
 use crate::world::World;
 
 /// The time between two calls of [`ExpiryProbe::step`].
@@ -86,7 +85,7 @@ impl ExpiryProbe {
     ///
     /// # Errors
     /// The violation `expiry` if either expires early or late.
-    pub fn step<P: Protocol>(&mut self, world: &mut World<P>) -> Result<bool, ClientError> {
+    pub fn step(&mut self, world: &mut World) -> Result<bool, ClientError> {
         self.expirer.wake(world)?;
         for (writer, write) in &mut self.writers {
             if write.is_none_or(|id| world.acknowledged_at(id).is_some() || world.is_rejected(id)) {
@@ -104,12 +103,12 @@ impl ExpiryProbe {
     }
 }
 
-fn leader_ballot<P: Protocol>(world: &World<P>) -> Option<Ballot> {
+fn leader_ballot(world: &World) -> Option<Ballot> {
     world.leader().and_then(|leader| world.status(leader)).map(|status| status.ballot)
 }
 
-fn advance<P: Protocol>(
-    world: &mut World<P>,
+fn advance(
+    world: &mut World,
     holder: NodeId,
     kind: Kind,
     state: State,

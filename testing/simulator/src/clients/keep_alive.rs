@@ -11,7 +11,6 @@ use kv_machine::{AUTH_CHANGED_REPLY, Command, Reply, SessionId};
 
 use super::ClientError;
 use super::propose::propose;
-use crate::protocol::Protocol;
 use crate::world::{Response, World};
 
 const TTL: Duration = Duration::from_secs(2);
@@ -32,7 +31,7 @@ pub(super) struct KeepAlive {
 }
 
 impl KeepAlive {
-    pub(super) fn wake<P: Protocol>(&mut self, world: &mut World<P>) -> Result<(), ClientError> {
+    pub(super) fn wake(&mut self, world: &mut World) -> Result<(), ClientError> {
         let now = world.now();
         if self.wakes_at > now {
             return Ok(());

@@ -9,7 +9,6 @@ use kv_machine::mvcc::{self, LeaseCommand};
 
 use super::ClientError;
 use super::propose::propose;
-use crate::protocol::Protocol;
 use crate::world::World;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -23,11 +22,11 @@ pub(super) struct LeaseExpirer {
 
 impl LeaseExpirer {
     /// Returns the time that was lost because a leader had no free slot for `Expire`, for a few such rejections.
-    pub(super) fn backpressure_time<P: Protocol>(&self, world: &World<P>) -> Duration {
+    pub(super) fn backpressure_time(&self, world: &World) -> Duration {
         self.requests.iter().filter(|id| world.is_rejected(**id)).take(REJECTIONS_MAX).map(|_| POLL_INTERVAL).sum()
     }
 
-    pub(super) fn wake<P: Protocol>(&mut self, world: &mut World<P>) -> Result<(), ClientError> {
+    pub(super) fn wake(&mut self, world: &mut World) -> Result<(), ClientError> {
         if self.wakes_at > world.now() {
             return Ok(());
         }

@@ -17,7 +17,6 @@ use consensus_api::membership_change::next_step;
 use consensus_api::{Membership, MonoTime, NodeId, RequestId, SeededRandom};
 
 use crate::checks::Violation;
-use crate::protocol::Protocol;
 use crate::trace::Event;
 use crate::world::{Survivors, World};
 
@@ -76,7 +75,7 @@ impl Operator {
         self.wakes_at = MonoTime::NEVER;
     }
 
-    pub fn wake<P: Protocol>(&mut self, world: &mut World<P>) -> Result<(), Violation> {
+    pub fn wake(&mut self, world: &mut World) -> Result<(), Violation> {
         let now = world.now();
         if self.wakes_at > now {
             return Ok(());
@@ -127,7 +126,7 @@ impl Operator {
     }
 
     /// Picks the leader, or sometimes any running node.
-    fn pick_node<P: Protocol>(&mut self, world: &World<P>) -> Option<NodeId> {
+    fn pick_node(&mut self, world: &World) -> Option<NodeId> {
         let up: Vec<NodeId> = world.ids().into_iter().filter(|node| world.is_up(*node)).collect();
         world.leader().filter(|_| self.random.below(3) > 0).or_else(|| self.one_of(&up))
     }
@@ -135,9 +134,9 @@ impl Operator {
 
 impl Operator {
     /// Returns true if the goal is reached or has become impossible.
-    fn change<P: Protocol>(
+    fn change(
         &mut self,
-        world: &mut World<P>,
+        world: &mut World,
         voters: &BTreeSet<NodeId>,
         learners: &BTreeSet<NodeId>,
     ) -> Result<bool, Violation> {
@@ -172,7 +171,7 @@ impl Operator {
         Ok(false)
     }
 
-    fn transfer<P: Protocol>(&mut self, world: &mut World<P>, to: Option<NodeId>) -> Result<bool, Violation> {
+    fn transfer(&mut self, world: &mut World, to: Option<NodeId>) -> Result<bool, Violation> {
         if self.is_transferred(world) && self.tries > 1 {
             world.record(Event::Transferred(world.leader().unwrap_or(NodeId::NONE)));
             return Ok(true);
@@ -190,7 +189,7 @@ impl Operator {
         self.awaited = node.map(|id| (id, now + self.workload.timeout));
     }
 
-    fn is_transferred<P: Protocol>(&self, world: &World<P>) -> bool {
+    fn is_transferred(&self, world: &World) -> bool {
         match &self.goal {
             Some(Goal::Leader(Some(to), _)) => world.leader() == Some(*to),
             Some(Goal::Leader(None, before)) => world.leader().is_some_and(|leader| Some(leader) != *before),
@@ -200,7 +199,7 @@ impl Operator {
 }
 
 /// Whether a quorum of this configuration has intact disks.
-fn has_intact_quorum<P: Protocol>(world: &World<P>, members: &Membership) -> bool {
+fn has_intact_quorum(world: &World, members: &Membership) -> bool {
     members.quorums().for_progress(world.config.write_quorum).reached(|node| {
         let store = members.members.get(&node).map(|member| member.store);
         world.store(node) == store && !world.atlas().is_lost(node)
@@ -208,7 +207,7 @@ fn has_intact_quorum<P: Protocol>(world: &World<P>, members: &Membership) -> boo
 }
 
 impl Operator {
-    fn draw<P: Protocol>(&mut self, world: &mut World<P>) -> Result<Option<Goal>, Violation> {
+    fn draw(&mut self, world: &mut World) -> Result<Option<Goal>, Violation> {
         world.update_atlas();
         let current = world.chosen_membership();
         let intact: Vec<NodeId> = world.ids().into_iter().filter(|node| !world.atlas().is_lost(*node)).collect();
@@ -263,11 +262,7 @@ impl Operator {
     }
 
     /// Replaces a voter's disk: the node leaves the configuration, and returns with the new one.
-    fn replace_disk<P: Protocol>(
-        &mut self,
-        world: &mut World<P>,
-        voters: &[NodeId],
-    ) -> Result<Option<Goal>, Violation> {
+    fn replace_disk(&mut self, world: &mut World, voters: &[NodeId]) -> Result<Option<Goal>, Violation> {
         let Some(node) = self.one_of(voters).filter(|node| world.atlas().can_lose(*node)) else {
             return Ok(None);
         };
@@ -281,12 +276,7 @@ impl Operator {
         Ok(Some(Goal::Members(without, current.learners.clone())))
     }
 
-    fn prepare_member<P: Protocol>(
-        &mut self,
-        world: &mut World<P>,
-        node: NodeId,
-        is_member: bool,
-    ) -> Result<(), Violation> {
+    fn prepare_member(&mut self, world: &mut World, node: NodeId, is_member: bool) -> Result<(), Violation> {
         let is_used = world
             .disk(node)
             .is_some_and(|disk| disk.durable_hard_state().is_some() || !disk.durable_entries().is_empty());
@@ -301,7 +291,7 @@ impl Operator {
         if !is_member && !world.is_running(node) { world.restart(node) } else { Ok(()) }
     }
 
-    fn stop_removed_nodes<P: Protocol>(&mut self, world: &mut World<P>) -> Result<(), Violation> {
+    fn stop_removed_nodes(&mut self, world: &mut World) -> Result<(), Violation> {
         let current = world.chosen_membership();
         for node in world.ids() {
             let is_out = !current.contains(node) && world.is_running(node) && world.is_expendable(node);

@@ -11,11 +11,10 @@ use super::log_order::Attempts;
 use super::operation::ClientOp;
 use super::propose::propose;
 use super::{ClientError, Clients, PendingOperation, nanoseconds};
-use crate::protocol::Protocol;
 use crate::world::World;
 
 impl Clients {
-    pub(super) fn send_next<P: Protocol>(&mut self, at: usize, world: &mut World<P>) -> Result<(), ClientError> {
+    pub(super) fn send_next(&mut self, at: usize, world: &mut World) -> Result<(), ClientError> {
         let now = world.now();
         let stale_permille = self.workload.stale_permille;
         if stale_permille > 0 && self.clients[at].op.is_none() && self.random.below(1000) < stale_permille {
@@ -33,7 +32,8 @@ impl Clients {
         let node = self.clients[at].node;
         let request = match pending.op.command() {
             None => {
-                let mode = Some(self.clients[at].reads).filter(|mode| P::ENGINES.first().reads.contains(mode));
+                let mode =
+                    Some(self.clients[at].reads).filter(|mode| world.engine.engines.first().reads.contains(mode));
                 world.request_read(
                     node,
                     Some((pending.op.action.key().into(), pending.op.api)),
@@ -62,7 +62,7 @@ impl Clients {
         Ok(())
     }
 
-    fn read_stale<P: Protocol>(&mut self, at: usize, world: &mut World<P>) -> Result<(), ClientError> {
+    fn read_stale(&mut self, at: usize, world: &mut World) -> Result<(), ClientError> {
         let node = self.clients[at].node;
         if self.history.len() < self.operations_max && world.is_up(node) {
             let key = self.random.below(self.workload.keys);
@@ -72,12 +72,7 @@ impl Clients {
         Ok(())
     }
 
-    fn open<P: Protocol>(
-        &mut self,
-        at: usize,
-        session: usize,
-        world: &mut World<P>,
-    ) -> Result<Option<RequestId>, ClientError> {
+    fn open(&mut self, at: usize, session: usize, world: &mut World) -> Result<Option<RequestId>, ClientError> {
         let ttl = self.workload.sessions.as_ref().map_or(Duration::ZERO, |sessions| sessions.ttl);
         let id = self.sessions[session].id();
         self.clients[at].opens = Some(id);
@@ -87,12 +82,12 @@ impl Clients {
     }
 
     /// Sends a request in a session. Some requests, including a session's first, go to two nodes at once.
-    fn send_in_session<P: Protocol>(
+    fn send_in_session(
         &mut self,
         pending: &mut PendingOperation,
         command: Command,
         (node, session): (NodeId, usize),
-        world: &mut World<P>,
+        world: &mut World,
     ) -> Result<Option<RequestId>, ClientError> {
         let session = &mut self.sessions[session];
         let request_number = *pending.request_number.get_or_insert_with(|| (session.id(), session.number()));

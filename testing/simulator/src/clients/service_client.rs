@@ -12,7 +12,6 @@ use kv_machine::{AuthChange, AuthState, Batch, Command, Grant, User, UserRole};
 
 use super::ClientError;
 use super::mvcc_commands::CommandGenerator;
-use crate::protocol::Protocol;
 use crate::world::World;
 
 /// The maximum pause between two requests.
@@ -34,7 +33,7 @@ impl ServiceClient {
         ServiceClient { random: SeededRandom::new(seed), earlier_users: Arc::default(), wakes_at: MonoTime::default() }
     }
 
-    pub(super) fn wake<P: Protocol>(&mut self, world: &mut World<P>) -> Result<(), ClientError> {
+    pub(super) fn wake(&mut self, world: &mut World) -> Result<(), ClientError> {
         if self.wakes_at > world.now() {
             return Ok(());
         }

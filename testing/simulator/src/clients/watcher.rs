@@ -6,7 +6,6 @@ use consensus_api::{MonoTime, NodeId, SeededRandom};
 use kv_machine::{ChangePosition, KeyRange, ScanLimits};
 
 use crate::checks::Violation;
-use crate::protocol::Protocol;
 use crate::world::World;
 
 /// The average number of pages after which the watcher moves to another node.
@@ -27,7 +26,7 @@ impl Watcher {
         Watcher { range, next, node: NodeId(1), wakes_at: MonoTime::default(), random }
     }
 
-    pub(super) fn wake<P: Protocol>(&mut self, world: &mut World<P>) -> Result<(), Violation> {
+    pub(super) fn wake(&mut self, world: &mut World) -> Result<(), Violation> {
         if self.wakes_at > world.now() {
             return Ok(());
         }

@@ -10,8 +10,8 @@ use engine_quepaxa::QuePaxa;
 use engine_raft::Raft;
 
 use super::seeds::seeds;
-use crate::protocol::{Protocol, Switching};
-use crate::schedule::{Case, check_clients_only, run_case};
+use crate::protocol::{EngineKind, Switching};
+use crate::schedule::{Case, check_clients_only, run_case_with};
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
@@ -39,18 +39,15 @@ enum Engine {
 pub fn run(args: Args) -> ExitCode {
     // The failure of a run contains the panic's message.
     std::panic::set_hook(Box::new(|_| {}));
-    let failure_in = match (args.engine, args.clients_alone) {
-        (Engine::Raft, false) => failure_of::<Raft>,
-        (Engine::Raft, true) => check_clients_only::<Raft>,
-        (Engine::Paxos, false) => failure_of::<MultiPaxos>,
-        (Engine::Paxos, true) => check_clients_only::<MultiPaxos>,
-        (Engine::Quepaxa, false) => failure_of::<QuePaxa>,
-        (Engine::Quepaxa, true) => check_clients_only::<QuePaxa>,
-        (Engine::Switch, false) => failure_of::<Switching>,
-        (Engine::Switch, true) => check_clients_only::<Switching>,
+    let engine = match args.engine {
+        Engine::Raft => EngineKind::of::<Raft>(),
+        Engine::Paxos => EngineKind::of::<MultiPaxos>(),
+        Engine::Quepaxa => EngineKind::of::<QuePaxa>(),
+        Engine::Switch => EngineKind::of::<Switching>(),
     };
+    let failure_in = if args.clients_alone { check_clients_only } else { failure_of };
     let mut seeds = args.seeds;
-    match seeds.find_map(|seed| Some((seed, failure_in(&Case::of_seed(seed))?))) {
+    match seeds.find_map(|seed| Some((seed, failure_in(engine, &Case::of_seed(seed))?))) {
         Some((seed, what)) => {
             let _ = writeln!(io::stdout(), "{seed}: {what}");
             ExitCode::FAILURE
@@ -60,7 +57,7 @@ pub fn run(args: Args) -> ExitCode {
 }
 
 /// Runs a case and returns its failure, if any. A vacuous run does not count as a failure.
-fn failure_of<P: Protocol>(case: &Case) -> Option<String> {
-    let failure = run_case::<P>(case).err()?;
+fn failure_of(engine: EngineKind, case: &Case) -> Option<String> {
+    let failure = run_case_with(engine, case).err()?;
     (failure.property() != "vacuous").then_some(failure.what)
 }

@@ -8,8 +8,9 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use super::seeds::{Engine, EngineRuns, UNUSABLE, report_error, write_page};
+use super::seeds::{Engine, UNUSABLE, report_error, write_page};
 use crate::diagram::Page;
+use crate::protocol::EngineKind;
 use crate::script::{Script, ScriptFile};
 
 #[derive(Clone, Debug, clap::Args)]
@@ -35,15 +36,15 @@ pub fn run(args: Args) -> ExitCode {
         Ok(file) => file,
         Err(error) => return report_error(&error, ExitCode::from(UNUSABLE)),
     };
-    let engines = args.engine.unwrap_or(if file.switches() { Engine::Switch } else { Engine::Each }).runs();
+    let engines = args.engine.unwrap_or(if file.switches() { Engine::Switch } else { Engine::Each }).kinds();
     match &args.page {
         Some(path) => write_page(Page::of_file(file), &engines, path),
         None => print_transcript(&file, &engines),
     }
 }
 
-fn print_transcript(file: &ScriptFile, engines: &[EngineRuns]) -> ExitCode {
-    let mut script = match Script::of(engines.iter().map(|engine| engine.new_world)) {
+fn print_transcript(file: &ScriptFile, engines: &[EngineKind]) -> ExitCode {
+    let mut script = match Script::of(engines) {
         Ok(script) => script,
         Err(violation) => return report_error(&violation, ExitCode::FAILURE),
     };

@@ -18,9 +18,8 @@ use linearizability::{Limits, Model, page, write_history};
 use super::totals::Totals;
 use crate::diagram::{Page, PageError};
 use crate::faults::Profile;
-use crate::protocol::{Protocol, Switching};
-use crate::schedule::{Case, Failure, Report, replay, run_case};
-use crate::script::{NewWorld, new_world};
+use crate::protocol::{EngineKind, Switching};
+use crate::schedule::{Case, Failure, replay_with, run_case_with};
 
 /// The maximum number of failures that are printed in full. Each further failure gets one line.
 const FAILURES_PRINTED_MAX: u64 = 5;
@@ -91,11 +90,11 @@ impl Args {
 }
 
 impl Engine {
-    pub(super) fn runs(self) -> Vec<EngineRuns> {
-        let raft = EngineRuns::of::<Raft>();
-        let paxos = EngineRuns::of::<MultiPaxos>();
-        let quepaxa = EngineRuns::of::<QuePaxa>();
-        let switch = EngineRuns::of::<Switching>();
+    pub(super) fn kinds(self) -> Vec<EngineKind> {
+        let raft = EngineKind::of::<Raft>();
+        let paxos = EngineKind::of::<MultiPaxos>();
+        let quepaxa = EngineKind::of::<QuePaxa>();
+        let switch = EngineKind::of::<Switching>();
         match self {
             Engine::Raft => vec![raft],
             Engine::Paxos => vec![paxos],
@@ -108,27 +107,11 @@ impl Engine {
     }
 }
 
-type Outcome = Result<Report, Box<Failure>>;
-
-#[derive(Clone, Copy)]
-pub(super) struct EngineRuns {
-    run: fn(&Case) -> Outcome,
-    replay: fn(&Case) -> (Outcome, Vec<String>),
-    pub(super) draw: fn(Page) -> Result<Page, PageError>,
-    pub(super) new_world: NewWorld,
-}
-
-impl EngineRuns {
-    fn of<P: Protocol>() -> EngineRuns {
-        EngineRuns { run: run_case::<P>, replay: replay::<P>, draw: Page::engine::<P>, new_world: new_world::<P> }
-    }
-}
-
 pub fn run(args: Args) -> ExitCode {
     // The failure of a run contains the panic's message.
     std::panic::set_hook(Box::new(|_| {}));
     if let Some((seed, path)) = args.seed.zip(args.page.as_ref()) {
-        return write_page(Page::of_case(args.case(seed)), &args.engine.runs(), path);
+        return write_page(Page::of_case(args.case(seed)), &args.engine.kinds(), path);
     }
     if args.trace { trace(&args) } else { run_all(&args) }
 }
@@ -137,8 +120,8 @@ fn trace(args: &Args) -> ExitCode {
     let case = args.case(args.seed.unwrap_or_default());
     let mut code = ExitCode::SUCCESS;
     let mut out = io::stdout().lock();
-    for engine in args.engine.runs() {
-        let (outcome, events) = (engine.replay)(&case);
+    for engine in args.engine.kinds() {
+        let (outcome, events) = replay_with(engine, &case);
         // Ignores a closed pipe: the other engines must still run.
         let _ = events.iter().try_for_each(|event| writeln!(out, "{event}"));
         let _ = match outcome {
@@ -154,7 +137,7 @@ fn trace(args: &Args) -> ExitCode {
 
 fn run_all(args: &Args) -> ExitCode {
     let range = args.seed.map_or_else(|| args.seeds.clone(), |seed| seed..seed.saturating_add(1));
-    let engines = args.engine.runs();
+    let engines = args.engine.kinds();
     let bar = ProgressBar::new((range.end - range.start) * engines.len() as u64);
     if let Ok(style) = ProgressStyle::with_template("{bar:40} {pos}/{len} runs, {per_sec}, {eta} left  {msg}") {
         bar.set_style(style);
@@ -166,8 +149,8 @@ fn run_all(args: &Args) -> ExitCode {
             if seed >= range.end {
                 return;
             }
-            for engine in &engines {
-                let outcome = (engine.run)(&args.case(seed));
+            for &engine in &engines {
+                let outcome = run_case_with(engine, &args.case(seed));
                 let failures = {
                     let mut totals = totals.lock().unwrap_or_else(PoisonError::into_inner);
                     totals.add(&outcome);
@@ -198,7 +181,7 @@ fn run_all(args: &Args) -> ExitCode {
     if totals.failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn print_result(failure: &Failure, engine: &EngineRuns, folder: &Path) {
+fn print_result(failure: &Failure, engine: EngineKind, folder: &Path) {
     let mut err = io::stderr().lock();
     let _ = writeln!(err, "{failure}");
     match write_files(failure, engine, folder) {
@@ -212,11 +195,11 @@ fn print_result(failure: &Failure, engine: &EngineRuns, folder: &Path) {
 }
 
 /// Runs the seed again for its full trace, and writes the trace, the history and the history's page.
-fn write_files(failure: &Failure, engine: &EngineRuns, folder: &Path) -> io::Result<PathBuf> {
+fn write_files(failure: &Failure, engine: EngineKind, folder: &Path) -> io::Result<PathBuf> {
     fs::create_dir_all(folder)?;
     let name = format!("{}-{}-{}", failure.engine, failure.case.profile, failure.case.seed);
     let path = folder.join(&name);
-    let (_, events) = (engine.replay)(&failure.case);
+    let (_, events) = replay_with(engine, &failure.case);
     let mut trace = io::BufWriter::new(fs::File::create(path.with_extension("trace"))?);
     for event in events {
         writeln!(trace, "{event}")?;
@@ -233,8 +216,8 @@ fn write_files(failure: &Failure, engine: &EngineRuns, folder: &Path) -> io::Res
 }
 
 /// Draws the engines, writes the page, and prints each engine's violation.
-pub(super) fn write_page(page: Page, engines: &[EngineRuns], path: &Path) -> ExitCode {
-    let drawn: Result<Page, PageError> = engines.iter().try_fold(page, |page, engine| (engine.draw)(page));
+pub(super) fn write_page(page: Page, engines: &[EngineKind], path: &Path) -> ExitCode {
+    let drawn: Result<Page, PageError> = engines.iter().try_fold(page, |page, engine| page.draw(*engine));
     let page = match drawn.and_then(|page| page.write(path).map(|()| page)) {
         Ok(page) => page,
         Err(error) => return report_error(&error, ExitCode::from(UNUSABLE)),

@@ -1,11 +1,11 @@
 //! Runs a script for a page, and turns its comments into captions.
 
-use consensus_api::EngineName;
-
 use super::html::{Outline, OutlineStep};
 use super::{EngineRun, PageError};
+use crate::protocol::EngineKind;
 use crate::recording::Recording;
-use crate::script::{Command, NewWorld, ScriptError, ScriptFile, ScriptFileError, Step};
+use crate::script::{self, Command, ScriptError, ScriptFile, ScriptFileError, Step};
+use crate::world::WorldConfig;
 
 /// A page shows this many events of each engine. A browser is slow with more.
 const EVENTS_MAX: u64 = 10_000;
@@ -16,21 +16,22 @@ fn split(file: &ScriptFile) -> (&[Step], &[Step]) {
     file.steps.split_at(file.steps.iter().take_while(is_setup).count())
 }
 
-pub(super) fn run(file: &ScriptFile, engine: String, new_world: NewWorld) -> Result<EngineRun, ScriptFileError> {
+pub(super) fn run(file: &ScriptFile, kind: EngineKind) -> Result<EngineRun, ScriptFileError> {
     let (setup, drawn) = split(file);
     if let Some(step) = drawn.iter().find(|step| matches!(step.command, Command::Cluster { .. })) {
         return Err(file.error_at(step.line, &"a page shows one cluster; move the second cluster to another script"));
     }
+    let engine = kind.label.to_string();
     let mut run = EngineRun { engine, failure: None, unmatched_lines: Vec::new(), recording: Recording::default() };
-    let mut world = match new_world() {
+    let mut world = match script::start(kind, WorldConfig::default()) {
         Ok(world) => world,
         Err(violation) => return Ok(EngineRun { failure: Some(violation.to_string()), ..run }),
     };
     for (place, step) in file.steps.iter().enumerate() {
         if place == setup.len() {
-            world.record_commands(EVENTS_MAX);
+            world.start_recording(0..EVENTS_MAX);
         }
-        match world.perform(&step.command) {
+        match world.run_command(&step.command) {
             Ok(lines) if lines.is_empty() && step.command.needs_messages() => run.unmatched_lines.push(step.line),
             Ok(_) => {}
             Err(error) if error.is_failure() => {
@@ -40,13 +41,13 @@ pub(super) fn run(file: &ScriptFile, engine: String, new_world: NewWorld) -> Res
             Err(error) => return Err(file.error_at(step.line, &format!("{}: {error}", run.engine))),
         }
     }
-    run.recording = world.finish_recording();
+    run.recording = world.recorder.map(|recorder| recorder.finish()).unwrap_or_default();
     Ok(run)
 }
 
 /// Runs a script with these engines, and returns the data of its page.
-pub(crate) fn data_of_script(file: &ScriptFile, engines: &[(EngineName, NewWorld)]) -> Result<String, PageError> {
-    let runs = engines.iter().map(|(engine, new_world)| run(file, engine.to_string(), *new_world));
+pub(crate) fn data_of_script(file: &ScriptFile, engines: &[EngineKind]) -> Result<String, PageError> {
+    let runs = engines.iter().map(|engine| run(file, *engine));
     let runs = runs.collect::<Result<Vec<_>, _>>()?;
     check_matches(file, &runs)?;
     Ok(serde_json::to_string(&(outline(file), runs))?)

@@ -4,7 +4,7 @@ use consensus_api::{MonoTime, NodeId, RequestId};
 use serde::Serialize;
 
 use super::NodeState;
-use crate::protocol::{Protocol, describe};
+use crate::protocol::describe;
 use crate::trace::{DropReason, Event};
 use crate::transcript;
 
@@ -52,19 +52,19 @@ pub(super) enum Kind {
 }
 
 impl RecordedEvent {
-    pub(super) fn of<P: Protocol>(at: MonoTime, step: usize, event: &Event<P::Message>) -> RecordedEvent {
+    pub(super) fn of(at: MonoTime, step: usize, event: &Event) -> RecordedEvent {
         let (kind, node, label) = classify(event);
         let (is_cause, text) = match kind {
             Kind::Send | Kind::Loss => (false, String::new()),
             Kind::Receive => (true, String::new()),
-            _ => transcript::line::<P>(event),
+            _ => transcript::line(event),
         };
         let (at_us, node, request) = (at.micros, node.map(|node| node.0), request_of(event).map(|id| id.to_string()));
         RecordedEvent { at_us, step, node, kind, is_cause, text, label, request, message: None, states: Vec::new() }
     }
 }
 
-fn request_of<M>(event: &Event<M>) -> Option<RequestId> {
+fn request_of(event: &Event) -> Option<RequestId> {
     match event {
         Event::Proposed(id, _)
         | Event::ReadRequested(id, _)
@@ -78,7 +78,7 @@ fn request_of<M>(event: &Event<M>) -> Option<RequestId> {
     }
 }
 
-fn classify<M>(event: &Event<M>) -> (Kind, Option<NodeId>, String) {
+fn classify(event: &Event) -> (Kind, Option<NodeId>, String) {
     let at = |kind, node: &NodeId, label: &str| (kind, Some(*node), label.to_owned());
     let loss = |to, why: &DropReason| at(Kind::Loss, to, transcript::drop_reason(*why));
     match event {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
-use crate::protocol::Protocol;
 use crate::trace::{Event, Packet};
 
 /// The fields of a message are truncated after this many bytes. A message may hold megabytes.
@@ -44,10 +43,10 @@ pub(super) enum MessageKey {
 
 impl Message {
     /// Returns the message that the event sends, delivers or loses.
-    pub(super) fn of<P: Protocol>(event: &Event<P::Message>) -> Option<(MessageKey, Message)> {
+    pub(super) fn of(event: &Event) -> Option<(MessageKey, Message)> {
         match event {
             Event::Sent(packet) | Event::Received(packet) | Event::Dropped(packet, _) => {
-                Some((MessageKey::Address(Arc::as_ptr(&packet.message).addr()), Message::of_packet::<P>(packet)))
+                Some((MessageKey::Address(Arc::as_ptr(&packet.message).addr()), Message::of_packet(packet)))
             }
             Event::TransferSent(from, to, text)
             | Event::TransferReceived(from, to, text)
@@ -60,19 +59,19 @@ impl Message {
         }
     }
 
-    fn of_packet<P: Protocol>(packet: &Packet<P::Message>) -> Message {
+    fn of_packet(packet: &Packet) -> Message {
         let message = &*packet.message;
-        let purpose = if P::is_vote(message) {
+        let purpose = if message.is_vote() {
             Purpose::Vote
-        } else if P::carried_entries(message).is_some_and(|carried| !carried.entries.is_empty()) {
+        } else if message.carried_entries().is_some_and(|carried| !carried.entries.is_empty()) {
             Purpose::Entries
-        } else if !P::claims(message).entries.is_empty() {
+        } else if !message.claims().entries.is_empty() {
             Purpose::Acknowledgement
         } else {
             Purpose::Other
         };
         let (from, to) = (packet.from.0, packet.to.0);
-        Message { from, to, purpose, bytes: None, text: P::describe(message), fields: fields(message) }
+        Message { from, to, purpose, bytes: None, text: message.describe(), fields: fields(message) }
     }
 }
 

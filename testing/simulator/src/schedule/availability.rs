@@ -17,7 +17,6 @@ use super::latency::LatencyWindow;
 use super::leader_changes::SteadyPeriod;
 use super::responses::Obligation;
 use super::run::{Run, RunError, ScheduledAction};
-use crate::protocol::Protocol;
 use crate::world::request_log::RequestKind;
 
 /// A node must serve a request within this many election timeouts and syncs, plus the time for the backlog. An election
@@ -57,14 +56,14 @@ struct SittingLeader {
     is_irreplaceable: bool,
 }
 
-impl<P: Protocol> Run<P> {
+impl Run {
     pub(super) fn check_availability(&mut self) -> Result<(), RunError> {
         self.schedule(self.election_timeout(), ScheduledAction::CheckAvailability);
         self.world.update_atlas();
         let leader = self.irreplaceable_leader();
         let mut is_late = false;
         for node in self.world.ids() {
-            for kind in Self::request_kinds() {
+            for kind in self.request_kinds() {
                 is_late |= self.check_node((node, kind), leader)?;
             }
         }
@@ -86,8 +85,9 @@ impl<P: Protocol> Run<P> {
         self.check_hung_leader()
     }
 
-    fn request_kinds() -> impl Iterator<Item = RequestKind> {
-        let quorum_reads = P::ENGINES.first().reads.contains(&ReadMode::Quorum).then_some(RequestKind::QuorumRead);
+    fn request_kinds(&self) -> impl Iterator<Item = RequestKind> + use<> {
+        let quorum_reads =
+            self.world.engine.engines.first().reads.contains(&ReadMode::Quorum).then_some(RequestKind::QuorumRead);
         [RequestKind::Write, RequestKind::Read].into_iter().chain(quorum_reads)
     }
 
@@ -117,7 +117,7 @@ impl<P: Protocol> Run<P> {
     pub(super) fn wait_for_responses(&mut self) -> Result<(), RunError> {
         let began = self.world.now();
         for node in self.world.ids() {
-            Self::request_kinds().try_for_each(|kind| self.send_request(node, kind))?;
+            self.request_kinds().try_for_each(|kind| self.send_request(node, kind))?;
         }
         // This ends, because the check fails when a request exceeds its time limit.
         loop {
@@ -135,7 +135,10 @@ impl<P: Protocol> Run<P> {
     /// A campaign without a pre-vote raises the ballot and so ends the leadership, whether or not it can succeed. Leader
     /// transfers and engine switches are such campaigns, so runs that have them are exempt.
     fn irreplaceable_leader(&mut self) -> Option<NodeId> {
-        if !self.world.tolerates_disruptive_nodes() || self.knobs.operator.is_some() || P::can_switch() {
+        if !self.world.tolerates_disruptive_nodes()
+            || self.knobs.operator.is_some()
+            || self.world.engine.engines.can_switch()
+        {
             return None;
         }
         let (restarts, current) = (self.world.trace().counts().restarts, self.world.leader_without_election_quorum());

@@ -11,7 +11,6 @@ use consensus_api::{Data, LogIndex, NodeId};
 use kv_machine::{Command, Expect};
 
 use super::run::{Run, RunError, TURN};
-use crate::protocol::Protocol;
 use crate::world::Survivors;
 
 /// One of this many runs with snapshots, small messages and short round trips ends with a follower behind slow links.
@@ -31,7 +30,7 @@ const SPARE_SHARE: f64 = 0.2;
 /// The time for an election and for the first requests, in election timeouts.
 const TIMEOUTS_MAX: u32 = 20;
 
-impl<P: Protocol> Run<P> {
+impl Run {
     /// Waits until all members are current. The clients must still be running.
     pub(super) fn converge_under_load(&mut self) -> Result<(), RunError> {
         // No follower gains on a load that saturates its equals. The clients' retries cannot be throttled, so a run with
@@ -134,10 +133,10 @@ impl<P: Protocol> Run<P> {
         &mut self,
         follower: NodeId,
         interval: Duration,
-        limit: impl Fn(&Run<P>) -> Duration,
+        limit: impl Fn(&Run) -> Duration,
     ) -> Result<(), RunError> {
         let began = self.world.now();
-        let installed = |run: &Run<P>| run.world.process(follower).map_or(0, |process| process.epoch);
+        let installed = |run: &Run| run.world.process(follower).map_or(0, |process| process.epoch);
         while self.world.now().since(began) < limit(self) && installed(self) <= SNAPSHOTS_MAX {
             let committed = self.world.last_committed();
             for _ in 0..2 {

@@ -4,7 +4,6 @@ use consensus_api::{NodeId, SeededRandom};
 
 use super::run::{Run, RunError};
 use crate::clients::expiry_probe::{ExpiryProbe, STEP};
-use crate::protocol::Protocol;
 use crate::world::request_log::RequestKind;
 use crate::world::{LinkFaults, SpanUs};
 
@@ -14,7 +13,7 @@ const RUNS_PER_PROBE: u64 = 4;
 const DELAYS_PER_TIMEOUT: u64 = 10;
 const WRITERS_MAX: u64 = 2;
 
-impl<P: Protocol> Run<P> {
+impl Run {
     /// Measures the expiry with the holder and the writers at random members, and with slow links.
     pub(super) fn check_expiry_under_load(&mut self) -> Result<(), RunError> {
         let mut random = SeededRandom::new(self.world.config.seed ^ 0x6578_7069_7279);

@@ -15,7 +15,7 @@ use crate::clients::operator::OperatorWorkload;
 use crate::clients::{SessionWorkload, Workload};
 use crate::faults::Profile;
 use crate::faults::plan::Failover;
-use crate::protocol::Protocol;
+use crate::protocol::EngineKind;
 use crate::schedule::Case;
 use crate::trace::Counts;
 use crate::world::{CpuCost, LinkFaults, SpanUs, WorldConfig};
@@ -141,15 +141,15 @@ impl Knobs {
 
     /// Draws the knobs and the options of an engine. An engine without leases gets index reads instead of lease reads,
     /// and an engine without flexible quorums gets majorities.
-    pub fn draw_for<P: Protocol>(case: &Case) -> Knobs {
-        let options = P::ENGINES.options();
+    pub(crate) fn draw_for(engine: EngineKind, case: &Case) -> Knobs {
+        let options = engine.engines.options();
         let mut knobs = Knobs::draw(case).with_options(case.seed, &options);
-        if !P::ENGINES.first().reads.contains(&ReadMode::Lease) {
+        if !engine.engines.first().reads.contains(&ReadMode::Lease) {
             knobs.lease = None;
             let lease_reads = knobs.workload.reads.iter_mut().filter(|mode| **mode == ReadMode::Lease);
             lease_reads.for_each(|mode| *mode = ReadMode::Index);
         }
-        if !P::ENGINES.first().has_flexible_quorums {
+        if !engine.engines.first().has_flexible_quorums {
             knobs.write_quorum = WriteQuorum::Majority;
         }
         if options.iter().any(|option| option.name == HEDGING_DELAY_US.name) {

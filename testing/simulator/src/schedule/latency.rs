@@ -10,7 +10,6 @@ use consensus_api::{MonoTime, NodeId};
 use engine_quepaxa::options::HEDGING_DELAY_US;
 
 use super::run::{Run, RunError, ScheduledAction};
-use crate::protocol::Protocol;
 use crate::world::request_log::RequestKind;
 
 /// The median is taken over this many election timeouts, so that one election does not decide it.
@@ -27,7 +26,7 @@ pub(super) struct LatencyWindow {
     latencies: Vec<Duration>,
 }
 
-impl<P: Protocol> Run<P> {
+impl Run {
     /// Sends a write and a read to every node.
     pub(super) fn send_steady_load(&mut self, interval: Duration) -> Result<(), RunError> {
         self.schedule(interval, ScheduledAction::SendSteadyLoad(interval));

@@ -4,7 +4,6 @@
 use consensus_api::MonoTime;
 
 use super::run::{Run, RunError};
-use crate::protocol::Protocol;
 
 /// The leader may change once for each node, which may be preferred to the previous leader, and this many more times.
 const EXTRA_CHANGES_MAX: u64 = 3;
@@ -18,7 +17,7 @@ pub(super) struct SteadyPeriod {
     leaders_before: u64,
 }
 
-impl<P: Protocol> Run<P> {
+impl Run {
     pub(super) fn check_leader_changes(&mut self) -> Result<(), RunError> {
         let period = self.availability.steady_period.take();
         if let Err(exemption) = self.world.must_keep_leader() {

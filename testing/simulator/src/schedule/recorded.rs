@@ -7,7 +7,7 @@ use super::run::Run;
 use super::{Case, EVENTS_MAX, Knobs};
 use crate::checks::panic_text;
 use crate::faults::plan::FaultPlan;
-use crate::protocol::Protocol;
+use crate::protocol::EngineKind;
 use crate::recording::{Recorder, Recording};
 
 /// The number of events in the window.
@@ -15,25 +15,30 @@ const WINDOW_EVENTS: u64 = 600;
 
 /// Runs a case, and returns its failure if it has one. A failure ends the run, so the recording holds the last events
 /// before the failure. Without a failure, the recording holds the events around the last election.
-#[inline(never)]
-pub(crate) fn record_case<P: Protocol>(case: &Case, knobs: &Knobs, plan: &FaultPlan) -> (Recording, Option<String>) {
+pub(crate) fn record_case(
+    engine: EngineKind,
+    case: &Case,
+    knobs: &Knobs,
+    plan: &FaultPlan,
+) -> (Recording, Option<String>) {
     // The first run only finds the window: recording every event would be slow.
-    let (whole, failure) = record_window::<P>(case, knobs, plan, 0..0);
+    let (whole, failure) = record_window(engine, case, knobs, plan, 0..0);
     let start = match failure {
         Some(_) => whole.events_seen.saturating_sub(WINDOW_EVENTS),
         None => whole.last_election.saturating_sub(WINDOW_EVENTS / 2),
     };
-    let (window, failure) = record_window::<P>(case, knobs, plan, start..start + WINDOW_EVENTS);
+    let (window, failure) = record_window(engine, case, knobs, plan, start..start + WINDOW_EVENTS);
     (window.finish(), failure)
 }
 
-fn record_window<P: Protocol>(
+fn record_window(
+    engine: EngineKind,
     case: &Case,
     knobs: &Knobs,
     plan: &FaultPlan,
     window: Range<u64>,
 ) -> (Recorder, Option<String>) {
-    let mut run = match Run::<P>::new(case, knobs, plan, EVENTS_MAX) {
+    let mut run = match Run::new(engine, case, knobs, plan, EVENTS_MAX) {
         Ok(run) => run,
         Err(violation) => return (Recorder::default(), Some(violation.to_string())),
     };

@@ -15,7 +15,6 @@ use consensus_api::{MonoTime, NodeId, ReadMode, Rejection};
 
 use super::run::{Run, RunError};
 use crate::exemptions::Exemption;
-use crate::protocol::Protocol;
 use crate::world::request_log::RequestKind;
 
 /// A request is late after this many election timeouts, plus the time for the backlog.
@@ -43,7 +42,7 @@ impl Obligation {
     }
 }
 
-impl<P: Protocol> Run<P> {
+impl Run {
     /// Checks the requests of one kind at a node that this quorum can serve. Returns whether a request is late.
     pub(super) fn check_responses(
         &mut self,

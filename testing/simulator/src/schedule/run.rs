@@ -16,7 +16,7 @@ use crate::clients::operator::Operator;
 use crate::clients::{ClientError, Clients};
 use crate::faults::Profile;
 use crate::faults::plan::{FaultPlan, PlannedFault, RequiredFault};
-use crate::protocol::Protocol;
+use crate::protocol::EngineKind;
 use crate::trace::Counts;
 use crate::world::{LinkFaults, SpanUs, World};
 
@@ -87,8 +87,8 @@ impl ScheduledAction {
     }
 }
 
-pub(super) struct Run<P: Protocol> {
-    pub(super) world: World<P>,
+pub(super) struct Run {
+    pub(super) world: World,
     pub(super) clients: Clients,
     operator: Option<Operator>,
     random: SeededRandom,
@@ -105,10 +105,16 @@ pub(super) struct Run<P: Protocol> {
     before_faults: Counts,
 }
 
-impl<P: Protocol> Run<P> {
-    pub(super) fn new(case: &Case, knobs: &Knobs, plan: &FaultPlan, events_max: usize) -> Result<Run<P>, Violation> {
-        let mut world = World::new(knobs.world(case.seed, events_max))?;
-        world.checks.skip(P::SKIPPED_CHECKS);
+impl Run {
+    pub(super) fn new(
+        engine: EngineKind,
+        case: &Case,
+        knobs: &Knobs,
+        plan: &FaultPlan,
+        events_max: usize,
+    ) -> Result<Run, Violation> {
+        let mut world = World::of(engine, knobs.world(case.seed, events_max))?;
+        world.checks.skip(engine.skipped_checks);
         world.record_responses();
         let nodes = knobs.nodes + knobs.spare_nodes;
         let mut clients = Clients::new(knobs.workload.clone(), nodes, case.seed ^ 0xc11e_4715);
@@ -167,7 +173,7 @@ impl<P: Protocol> Run<P> {
             }
         }
         Report {
-            engine: P::label(),
+            engine: self.world.engine.label,
             case: case.clone(),
             counts: self.world.counts(),
             operations,
@@ -213,7 +219,7 @@ impl<P: Protocol> Run<P> {
         if let Some(interval) = self.knobs.steady_load_interval {
             self.schedule(interval, ScheduledAction::SendSteadyLoad(interval));
         }
-        if P::can_switch() {
+        if self.world.engine.engines.can_switch() {
             self.schedule(Duration::ZERO, ScheduledAction::SwitchEngine);
         } else if self.plan.profile == Profile::Failover {
             self.schedule(Duration::ZERO, ScheduledAction::CheckCandidates);
@@ -290,7 +296,8 @@ impl<P: Protocol> Run<P> {
     /// run, so a missing event only makes the run longer. The tests require each event across all their runs.
     fn lacks_event(&self) -> bool {
         let counts = self.world.counts();
-        let wanted_events = self.knobs.wanted_events(P::ENGINES.first().reads.contains(&ReadMode::Quorum));
+        let wanted_events =
+            self.knobs.wanted_events(self.world.engine.engines.first().reads.contains(&ReadMode::Quorum));
         wanted_events.into_iter().any(|count| count(&counts) == 0)
     }
 
@@ -372,7 +379,7 @@ impl<P: Protocol> Run<P> {
         // A request for a transfer may still be delayed by a spike from before the repair, and its election is wanted.
         self.run_until(self.world.network.last_arrival.max(self.world.now()))?;
         self.refresh_disk_latencies(member)?;
-        let priority = |world: &World<P>| world.leader().map_or(0, |leader| world.chosen_membership().priority(leader));
+        let priority = |world: &World| world.leader().map_or(0, |leader| world.chosen_membership().priority(leader));
         let (before, priority_before) = (self.world.counts().elections, priority(&self.world));
         self.run_until(self.world.now() + self.election_timeout() * QUIET_TIMEOUTS)?;
         let transfers_max = u64::from(priority(&self.world).saturating_sub(priority_before));
@@ -434,7 +441,7 @@ impl<P: Protocol> Run<P> {
     }
 }
 
-impl<P: Protocol> Run<P> {
+impl Run {
     pub(super) fn election_timeout(&self) -> Duration {
         Duration::from_millis(self.knobs.election_timeout_ms)
     }
@@ -512,7 +519,7 @@ impl<P: Protocol> Run<P> {
     fn switch_engine(&mut self) -> Result<(), RunError> {
         let (ids, era) = (self.world.ids(), self.world.era());
         let node = ids[self.random.below(ids.len() as u64) as usize];
-        let engines = P::ENGINES.names();
+        let engines = self.world.engine.engines.names();
         let distance = if self.random.below(8) == 0 { 0 } else { 1 + self.random.below(engines.len() as u64 - 1) };
         let to = engines[(usize::from(era.position) + distance as usize) % engines.len()];
         self.world.switch_engine(node, to)?;
@@ -554,7 +561,7 @@ impl<P: Protocol> Run<P> {
     pub(super) fn wait(
         &mut self,
         what: &str,
-        mut done: impl FnMut(&mut Run<P>) -> Result<bool, RunError>,
+        mut done: impl FnMut(&mut Run) -> Result<bool, RunError>,
     ) -> Result<(), RunError> {
         let timeout = self.election_timeout() * RECOVERY_TIMEOUTS_MAX * self.disturbance();
         // A slow link acts until its queued packets have arrived.

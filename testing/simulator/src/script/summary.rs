@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 
 use consensus_api::MonoTime;
 
-use crate::protocol::Protocol;
 use crate::trace::Event;
 use crate::transcript;
 
 /// More events of a kind than this are counted instead of listed.
 const LISTED_MAX: usize = 4;
 
-fn counted_kind<M>(event: &Event<M>) -> Option<&'static str> {
+fn counted_kind(event: &Event) -> Option<&'static str> {
     match event {
         Event::Proposed(..) => Some("proposals"),
         Event::Acknowledged(..) => Some("acknowledgements"),
@@ -23,30 +22,30 @@ fn counted_kind<M>(event: &Event<M>) -> Option<&'static str> {
     }
 }
 
-pub(super) fn lines<P: Protocol>(events: &[(MonoTime, Event<P::Message>)]) -> Vec<String> {
+pub(super) fn lines(events: &[(MonoTime, Event)]) -> Vec<String> {
     let mut counts: BTreeMap<&'static str, usize> = BTreeMap::new();
     for kind in events.iter().filter_map(|(_, event)| counted_kind(event)) {
         *counts.entry(kind).or_default() += 1;
     }
-    let is_listed = |event: &Event<P::Message>| {
+    let is_listed = |event: &Event| {
         let alone = counted_kind(event).is_none_or(|kind| counts.get(kind).is_none_or(|count| *count <= LISTED_MAX));
         alone && transcript::is_important(event)
     };
     let news: Vec<_> = events.iter().filter(|(_, event)| is_listed(event)).cloned().collect();
     let mut lines: Vec<String> =
-        transcript::lines::<P>(&news).into_iter().map(|line| line.trim_start().to_owned()).collect();
+        transcript::lines(&news).into_iter().map(|line| line.trim_start().to_owned()).collect();
     lines.extend(
         counts.into_iter().filter(|(_, count)| *count > LISTED_MAX).map(|(kind, count)| format!("{count} {kind}")),
     );
-    lines.extend(messages::<P>(events));
+    lines.extend(messages(events));
     lines
 }
 
-fn messages<P: Protocol>(events: &[(MonoTime, Event<P::Message>)]) -> Option<String> {
+fn messages(events: &[(MonoTime, Event)]) -> Option<String> {
     let mut sent: BTreeMap<String, usize> = BTreeMap::new();
     for (_, event) in events {
         if let Event::Sent(packet) = event {
-            *sent.entry(P::name(&packet.message)).or_default() += 1;
+            *sent.entry(packet.message.name()).or_default() += 1;
         }
     }
     let counts: Vec<String> = sent.into_iter().map(|(name, count)| format!("{count} {name}")).collect();

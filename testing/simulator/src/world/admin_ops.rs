@@ -7,12 +7,12 @@ use consensus_api::{EngineName, Era, Input, LogIndex, LogStore, Membership, Node
 
 use crate::checks::{Identity, Violation, same_value};
 use crate::disk::Disk;
-use crate::protocol::{Families, Family, Protocol};
+use crate::protocol::{Families, Family};
 use crate::trace::Event;
 use crate::world::node::SimulatedNode;
 use crate::world::{World, member};
 
-impl<P: Protocol> World<P> {
+impl World {
     /// Requests a membership change at a node. Returns `None` if the node is down or paused.
     pub fn change_membership(&mut self, node: NodeId, target: Membership) -> Result<Option<RequestId>, Violation> {
         let Some(id) = self.next_request(node) else { return Ok(None) };
@@ -115,7 +115,7 @@ impl<P: Protocol> World<P> {
         let Some(node) = self.nodes.get(&id).filter(|node| node.store == store && !node.has_unusable_disk) else {
             return false;
         };
-        let is_raft = P::FAMILIES == Families::always(Family::Raft);
+        let is_raft = self.engine.families == Families::always(Family::Raft);
         node.persisted() >= through || (is_raft && self.holds_chosen(&node.disk, through))
     }
 
@@ -149,7 +149,7 @@ impl<P: Protocol> World<P> {
         let current = self.chosen_membership().version;
         self.requested_memberships.retain(|target| target.version >= current);
         let all = self.active_configurations();
-        let is_intact = |node: &SimulatedNode<P>| {
+        let is_intact = |node: &SimulatedNode| {
             let knows_another =
                 |members: &Arc<Membership>| members.members.get(&node.id).is_some_and(|it| it.store != node.store);
             !node.has_unusable_disk && !node.disk.is_damaged() && !all.iter().any(knows_another)

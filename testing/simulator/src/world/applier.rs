@@ -11,7 +11,6 @@ use consensus_api::{
 
 use crate::checks::Violation;
 use crate::faults::plan::CrashPoint;
-use crate::protocol::Protocol;
 use crate::trace::Event;
 use crate::world::event_queue::Task;
 use crate::world::responses::Response;
@@ -44,13 +43,13 @@ pub(crate) fn next_job(jobs: &mut VecDeque<Job>, current_epoch: u64) -> Option<J
     if all.is_empty() { jobs.pop_front() } else { Some(Job::Apply { epoch: current_epoch, entries: all }) }
 }
 
-impl<P: Protocol> World<P> {
+impl World {
     /// Passes committed entries to the applier, or applies them on the fast path. Returns true if the node has crashed.
     pub(crate) fn committed(&mut self, id: NodeId, records: Vec<Record>) -> Result<bool, Violation> {
         self.check_decisions(id)?;
         let Some(node) = self.nodes.get(&id) else { return Ok(false) };
         let entries: Vec<SharedEntry> = records.iter().cloned().flat_map(Record::into_entries).collect();
-        if P::IS_MEASURED {
+        if self.is_measured {
             self.checks.agree(id, &entries)?;
         } else {
             self.checks.committed((id, &node.disk), &entries, &disks(&self.nodes))?;
@@ -77,7 +76,7 @@ impl<P: Protocol> World<P> {
     }
 
     fn schedule_apply(&mut self, id: NodeId) {
-        let due = if P::IS_MEASURED { self.applier_free_at(id) } else { self.now + self.work_delay(id) };
+        let due = if self.is_measured { self.applier_free_at(id) } else { self.now + self.work_delay(id) };
         if let Some(node) = self.nodes.get(&id) {
             self.queue.schedule(due, Task::Apply { node: id, boot: node.boot });
         }
@@ -107,10 +106,10 @@ impl<P: Protocol> World<P> {
         {
             return self.disk_failed(id, error);
         }
-        let revision = |world: &World<P>| world.process(id).map_or(0, |process| process.machine.revision());
+        let revision = |world: &World| world.process(id).map_or(0, |process| process.machine.revision());
         let before = revision(self);
         let replies = self.apply_batches(id, &entries)?;
-        if P::IS_MEASURED {
+        if self.is_measured {
             self.spend_on_changes(id, revision(self) - before);
         }
         let Some(through) = self.finish_batch(id, &entries, replies)? else { return Ok(()) };
@@ -129,7 +128,7 @@ impl<P: Protocol> World<P> {
         replies: Vec<Bytes>,
     ) -> Result<Option<LogIndex>, Violation> {
         let Some(through) = entries.last().map(|entry| entry.index) else { return Ok(None) };
-        if !P::IS_MEASURED {
+        if !self.is_measured {
             self.check_batch(id, entries, &replies, through)?;
         }
         self.record(Event::Applied(id, through));
@@ -211,7 +210,7 @@ impl<P: Protocol> World<P> {
             if let Some(request) = entry.payload.request_id()
                 && let Some(process) = self.process(id).filter(|it| (request.origin, request.boot) == (id, it.boot_id))
             {
-                if P::IS_MEASURED {
+                if self.is_measured {
                     self.checks.reads.visible(entry.index);
                 } else {
                     self.checks.completed(id, process.request(request.sequence), entry)?;

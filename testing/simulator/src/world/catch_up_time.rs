@@ -13,14 +13,13 @@ use std::time::Duration;
 use consensus_api::{LogIndex, NodeId};
 use engine_multipaxos::options::RECONFIGURATION_WINDOW;
 
-use crate::protocol::Protocol;
 use crate::world::World;
 
 /// The approximate size of a snapshot chunk without its content.
 const CHUNK_HEADER_BYTES: u64 = 32;
 const SLOW_PATH_STEPS: u32 = 3;
 
-impl<P: Protocol> World<P> {
+impl World {
     /// Returns the time that these nodes need to apply every entry that any node has logged.
     pub(crate) fn catch_up_time(&self, nodes: &[NodeId]) -> Duration {
         let applied = nodes.iter().map(|node| self.applied(*node).unwrap_or_default()).min().unwrap_or_default();
@@ -69,7 +68,7 @@ impl<P: Protocol> World<P> {
 
     /// Returns the time to commit a batch that has had to wait. QuePaxa hedges such a batch, which takes three steps.
     pub(crate) fn commit_time(&self) -> Duration {
-        self.round_trip() * if P::FAMILIES.is_quepaxa(self.era()) { SLOW_PATH_STEPS } else { 1 }
+        self.round_trip() * if self.engine.families.is_quepaxa(self.era()) { SLOW_PATH_STEPS } else { 1 }
     }
 
     /// Returns the time that these nodes need to catch up, and to complete the requests that wait at any node.

@@ -15,7 +15,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use consensus_api::{Membership, NodeId, StoreId};
 
-use crate::protocol::Protocol;
 use crate::world::World;
 
 #[derive(Clone, Debug)]
@@ -55,7 +54,7 @@ fn stores(members: &Membership) -> BTreeMap<NodeId, StoreId> {
     members.members.iter().map(|(node, member)| (*node, member.store)).collect()
 }
 
-impl<P: Protocol> World<P> {
+impl World {
     /// Returns whether two nodes are connected: at least one knows the other, and neither rejects the other. If one
     /// node is down, the other node's view decides.
     pub(crate) fn is_connected(&self, from: NodeId, to: NodeId) -> bool {

@@ -10,7 +10,6 @@ use std::time::Duration;
 use consensus_api::{MonoTime, NodeId, Write, records};
 
 use crate::checks::Violation;
-use crate::protocol::Protocol;
 use crate::world::World;
 use crate::world::event_queue::Task;
 
@@ -31,16 +30,16 @@ impl CpuCost {
 
 /// A step that has not ended yet.
 #[derive(Debug)]
-pub(crate) struct Busy<M> {
+pub(crate) struct Busy {
     until: MonoTime,
     /// The events that have become due since the step began, in order.
-    pub(crate) waiting: Vec<Task<M>>,
+    pub(crate) waiting: Vec<Task>,
 }
 
-impl<P: Protocol> World<P> {
+impl World {
     /// Keeps a node busy for the CPU time of this write.
     pub(crate) fn charge_cpu(&mut self, id: NodeId, write: &Write) {
-        if P::IS_MEASURED {
+        if self.is_measured {
             return self.spend_on_write(id, write);
         }
         let bytes: usize = write.entries.iter().map(|entry| entry.payload_bytes()).sum();
@@ -59,7 +58,7 @@ impl<P: Protocol> World<P> {
 
     /// Returns the time at which the effects of a node's current step leave the node.
     pub(crate) fn step_ends_at(&self, id: NodeId) -> MonoTime {
-        if P::IS_MEASURED {
+        if self.is_measured {
             return self.engine_free_at(id);
         }
         let busy = self.process(id).and_then(|process| process.busy.as_ref());
@@ -67,8 +66,8 @@ impl<P: Protocol> World<P> {
     }
 
     /// Holds an event of a busy node. Returns the task if it can run now.
-    pub(crate) fn hold_while_busy(&mut self, task: Task<P::Message>) -> Option<Task<P::Message>> {
-        if P::IS_MEASURED {
+    pub(crate) fn hold_while_busy(&mut self, task: Task) -> Option<Task> {
+        if self.is_measured {
             return self.wait_for_engine(task);
         }
         match self.process_mut(task.node()).and_then(|process| process.busy.as_mut()) {
@@ -82,7 +81,7 @@ impl<P: Protocol> World<P> {
 
     /// Ends a step. Like the driver, the node then handles all waiting events before it checks its timer.
     pub(crate) fn free_cpu(&mut self, id: NodeId, boot: u64) -> Result<(), Violation> {
-        if P::IS_MEASURED {
+        if self.is_measured {
             return self.run_batch(id);
         }
         let until = self.step_ends_at(id);

@@ -13,7 +13,7 @@ use std::time::Duration;
 use consensus_api::codec::CodecError;
 use consensus_api::{
     Input, LogRead, LogStore, Membership, NodeId, Outgoing, Record, Rejected, RequestId, Role, RoleChange,
-    SeededRandom, SendSnapshot, StateMachine, StoreId, Write, codec,
+    SeededRandom, SendSnapshot, StateMachine, StoreId, Write,
 };
 use kv_machine::KvMachine;
 use replica::core::ActionHandler;
@@ -21,7 +21,7 @@ use replica::core::ActionHandler;
 use crate::checks::Violation;
 use crate::faults::plan::CrashPoint;
 use crate::network::{SendOutcome, SpanUs};
-use crate::protocol::{Family, Protocol};
+use crate::protocol::{AnyMessage, Family};
 use crate::trace::{DropReason, Event, Packet};
 use crate::world::event_queue::Task;
 use crate::world::responses::Response;
@@ -30,15 +30,9 @@ use crate::world::{World, disks};
 /// A message with a larger value is not encoded, so that all nodes share the memory of its value.
 const ENCODED_BYTES_MAX: usize = 16 << 10;
 
-impl<P: Protocol> World<P> {
+impl World {
     /// Steps a running node, and dispatches the effects now or a little later, together with those of further inputs.
-    #[inline(never)]
-    pub(crate) fn input(
-        &mut self,
-        id: NodeId,
-        cause: Event<P::Message>,
-        input: Input<P::Message>,
-    ) -> Result<(), Violation> {
+    pub(crate) fn input(&mut self, id: NodeId, cause: Event, input: Input<AnyMessage>) -> Result<(), Violation> {
         match self.step(id, cause, input) {
             Some(boot) => self.dispatch_soon(id, boot),
             None => Ok(()),
@@ -46,7 +40,7 @@ impl<P: Protocol> World<P> {
     }
 
     pub(crate) fn dispatch_soon(&mut self, id: NodeId, boot: u64) -> Result<(), Violation> {
-        if P::IS_MEASURED {
+        if self.is_measured {
             return if self.is_batching(id) { Ok(()) } else { self.dispatch(id) };
         }
         if self.random.below(1000) >= self.config.batching_permille {
@@ -58,14 +52,14 @@ impl<P: Protocol> World<P> {
     }
 
     /// Steps a running node without dispatching the effects. Returns its boot number.
-    pub(crate) fn step(&mut self, id: NodeId, cause: Event<P::Message>, input: Input<P::Message>) -> Option<u64> {
+    pub(crate) fn step(&mut self, id: NodeId, cause: Event, input: Input<AnyMessage>) -> Option<u64> {
         self.process(id).filter(|process| !process.paused)?;
         self.record(cause);
         self.step_untraced(id, input)
     }
 
     /// As [`World::step`], without a trace event.
-    pub(crate) fn step_untraced(&mut self, id: NodeId, input: Input<P::Message>) -> Option<u64> {
+    pub(crate) fn step_untraced(&mut self, id: NodeId, input: Input<AnyMessage>) -> Option<u64> {
         self.touch(id);
         let node = self.nodes.get_mut(&id)?;
         let local = node.local(self.now);
@@ -101,15 +95,15 @@ impl<P: Protocol> World<P> {
                 break;
             }
         }
-        if P::IS_MEASURED {
+        if self.is_measured {
             self.spend_deferred(id);
         }
         Ok(())
     }
 
     fn check_status(&mut self, id: NodeId) -> Result<(), Violation> {
-        let Some(process) = self.process(id).filter(|_| !P::IS_MEASURED) else { return Ok(()) };
-        let status = process.core.engine().status();
+        let Some(process) = self.process(id).filter(|_| !self.is_measured) else { return Ok(()) };
+        let status = process.core.status();
         if process.reported != (status.role, status.leader) {
             let details = format!("is {:?} with leader {:?}, but has not reported it", status.role, status.leader);
             return Err(Violation::Engine { node: id, details });
@@ -122,7 +116,7 @@ impl<P: Protocol> World<P> {
 
     /// Checks the slots of QuePaxa that the node's commit index has passed. The node must have issued its writes.
     pub(super) fn check_decisions(&mut self, id: NodeId) -> Result<(), Violation> {
-        if !P::FAMILIES.contains(Family::QuePaxa) {
+        if !self.engine.families.contains(Family::QuePaxa) {
             return Ok(());
         }
         let Some(status) = self.status(id) else { return Ok(()) };
@@ -141,10 +135,10 @@ impl<P: Protocol> World<P> {
         }
     }
 
-    fn send(&mut self, from: NodeId, outgoing: Outgoing<P::Message>) -> Result<(), Violation> {
+    fn send(&mut self, from: NodeId, outgoing: Outgoing<AnyMessage>) -> Result<(), Violation> {
         let Outgoing { to, lane, message, .. } = outgoing;
-        if P::IS_MEASURED {
-            let (bytes, stores) = (codec::encoded_bytes(&message).unwrap_or(0), self.stores(from, to));
+        if self.is_measured {
+            let (bytes, stores) = (message.encoded_bytes().unwrap_or(0), self.stores(from, to));
             self.transmit(
                 from,
                 lane,
@@ -154,14 +148,14 @@ impl<P: Protocol> World<P> {
             return Ok(());
         }
         if let Some((node, status)) = self.nodes.get(&from).and_then(|node| Some((node, node.status()?))) {
-            let (claims, carried) = (P::claims(&message), P::carried_entries(&message));
+            let (claims, carried) = (message.claims(), message.carried_entries());
             self.checks.sent((from, &node.disk), status.commit_index, &claims, carried.as_ref())?;
-            if P::is_vote(&message) {
+            if message.is_vote() {
                 self.checks.voted((from, node.store))?;
             }
         }
-        let bytes = self.wire_bytes((from, to), || codec::encoded_bytes(&message));
-        self.record_send(|| codec::encoded_bytes(&message));
+        let bytes = self.wire_bytes((from, to), || message.encoded_bytes());
+        self.record_send(|| message.encoded_bytes());
         let outcome = self.network.send((from, to, lane), bytes, self.step_ends_at(from), &mut self.random);
         let packet = Packet { from, to, lane, stores: self.connection_stores(from, to), message: Arc::new(message) };
         self.count_copies(&packet, matches!(outcome, SendOutcome::Arrives(..)));
@@ -189,18 +183,18 @@ impl<P: Protocol> World<P> {
     }
 
     /// Counts the copies of entries that a leader sends over a lossless link.
-    fn count_copies(&mut self, packet: &Packet<P::Message>, arrives: bool) {
+    fn count_copies(&mut self, packet: &Packet, arrives: bool) {
         let link = (packet.from, packet.to);
         if !arrives || !self.network.faults().in_order {
             self.checks.copies.lost(link);
-        } else if let Some(carried) = P::carried_entries(&packet.message) {
+        } else if let Some(carried) = packet.message.carried_entries() {
             self.checks.copies.sent(link, &carried, self.now);
         }
     }
 
-    pub(crate) fn deliver(&mut self, packet: Packet<P::Message>) -> Result<(), Violation> {
+    pub(crate) fn deliver(&mut self, packet: Packet) -> Result<(), Violation> {
         let Packet { from, to, lane, stores, .. } = packet;
-        if P::IS_MEASURED {
+        if self.is_measured {
             return self.deliver_measured(packet);
         }
         if self.network.is_clogged(from, to) {
@@ -213,15 +207,15 @@ impl<P: Protocol> World<P> {
             self.record(Event::Dropped(packet, why));
             return Ok(());
         }
-        let message = over_the_wire::<P>(&packet)?;
+        let message = over_the_wire(&packet)?;
         if let Some(process) = self.process_mut(to) {
             process.messages_received += 1;
         }
         self.input(to, Event::Received(packet), Input::Message { from, message })
     }
 
-    fn deliver_measured(&mut self, packet: Packet<P::Message>) -> Result<(), Violation> {
-        let (from, to, bytes) = (packet.from, packet.to, codec::encoded_bytes(&*packet.message).unwrap_or(0));
+    fn deliver_measured(&mut self, packet: Packet) -> Result<(), Violation> {
+        let (from, to, bytes) = (packet.from, packet.to, packet.message.encoded_bytes().unwrap_or(0));
         let Some(Task::Deliver(packet)) = self.receive(from, bytes, Task::Deliver(packet)) else { return Ok(()) };
         let input = Input::Message { from, message: Arc::unwrap_or_clone(packet.message) };
         let boot = self.is_connected(from, to).then(|| self.step_untraced(to, input)).flatten();
@@ -245,7 +239,7 @@ impl<P: Protocol> World<P> {
 
     fn begin_write(&mut self, id: NodeId, write: Write) -> Result<(), Violation> {
         self.charge_cpu(id, &write);
-        if !P::IS_MEASURED {
+        if !self.is_measured {
             self.record(Event::Wrote(id, write.clone()));
             self.checks.write_issued(self.identity(id), &write, &disks(&self.nodes))?;
             self.check_decisions(id)?;
@@ -268,7 +262,7 @@ impl<P: Protocol> World<P> {
         let waits = !process.writes.is_empty() || !process.trims.is_empty();
         if process.syncing.is_none() && waits {
             process.syncing = Some(process.writes.len());
-            match P::IS_MEASURED {
+            match self.is_measured {
                 true => self.schedule_sync(id),
                 false => self.queue.schedule(due, Task::Sync { node: id, boot }),
             }
@@ -319,7 +313,7 @@ impl<P: Protocol> World<P> {
     }
 
     pub(crate) fn check_written(&mut self, id: NodeId, writes: &[Write]) -> Result<(), Violation> {
-        if P::IS_MEASURED {
+        if self.is_measured {
             self.count_sync(id, writes);
             return Ok(());
         }
@@ -349,7 +343,7 @@ impl<P: Protocol> World<P> {
 
     /// Compares the digest of a node's tables with those of other nodes at the same index.
     pub fn compare_digest(&mut self, id: NodeId) -> Result<(), Violation> {
-        let Some(process) = self.process_mut(id).filter(|_| !P::IS_MEASURED) else { return Ok(()) };
+        let Some(process) = self.process_mut(id).filter(|process| !process.is_measured) else { return Ok(()) };
         let (index, digest) = process.digest().map_err(|error| Violation::engine(id, error))?;
         // The digest covers the items through an in-memory hash. Compare that hash with the tables.
         if let Some(node) = self.nodes.get(&id) {
@@ -360,8 +354,8 @@ impl<P: Protocol> World<P> {
 }
 
 /// Executes a node's actions in the world, in place of the driver.
-struct NodeActionHandler<'a, P: Protocol> {
-    world: &'a mut World<P>,
+struct NodeActionHandler<'a> {
+    world: &'a mut World,
     id: NodeId,
 }
 
@@ -377,13 +371,13 @@ impl From<Violation> for Stop {
     }
 }
 
-impl<P: Protocol> NodeActionHandler<'_, P> {
+impl NodeActionHandler<'_> {
     fn reach(&mut self, point: CrashPoint) -> Result<(), Stop> {
         if self.world.reach(self.id, point)? { Err(Stop::Down) } else { Ok(()) }
     }
 }
 
-impl<P: Protocol> ActionHandler<P::Message> for NodeActionHandler<'_, P> {
+impl ActionHandler<AnyMessage> for NodeActionHandler<'_> {
     type Error = Stop;
 
     fn change_role(&mut self, change: RoleChange) -> Result<(), Stop> {
@@ -392,7 +386,7 @@ impl<P: Protocol> ActionHandler<P::Message> for NodeActionHandler<'_, P> {
             if let Some(lost) = leader.filter(|leader| change.leader != Some(*leader)) {
                 process.snapshots.manager.on_leader_lost(lost);
             }
-            if P::IS_MEASURED {
+            if self.world.is_measured {
                 self.world.measured.count_role(self.id, role, change);
             }
         }
@@ -414,7 +408,7 @@ impl<P: Protocol> ActionHandler<P::Message> for NodeActionHandler<'_, P> {
         self.reach(CrashPoint::AfterWriteBegun)
     }
 
-    fn send(&mut self, messages: Vec<Outgoing<P::Message>>) -> Result<(), Stop> {
+    fn send(&mut self, messages: Vec<Outgoing<AnyMessage>>) -> Result<(), Stop> {
         for message in messages {
             self.world.send(self.id, message)?;
             self.reach(CrashPoint::AfterSend)?;
@@ -453,13 +447,13 @@ impl<P: Protocol> ActionHandler<P::Message> for NodeActionHandler<'_, P> {
 }
 
 /// Encodes and decodes a message, as the transport does.
-fn over_the_wire<P: Protocol>(packet: &Packet<P::Message>) -> Result<P::Message, Violation> {
+fn over_the_wire(packet: &Packet) -> Result<AnyMessage, Violation> {
     let sent = &*packet.message;
-    if P::largest_value_bytes(sent) > ENCODED_BYTES_MAX {
+    if sent.largest_value_bytes() > ENCODED_BYTES_MAX {
         return Ok(sent.clone());
     }
-    match codec::encode(sent).and_then(|bytes| codec::decode::<P::Message>(&bytes)) {
-        Ok(message) if message == *sent => Ok(message),
+    match sent.round_trip() {
+        Ok(message) if *message == **sent => Ok(message),
         other => Err(Violation::engine(packet.from, format!("sent {sent:?}, which decodes as {other:?}"))),
     }
 }

@@ -6,12 +6,13 @@ use std::collections::BTreeMap;
 use consensus_api::{Input, MonoTime, NodeId};
 use replica::transfer::TransferMessage;
 
+use crate::protocol::AnyMessage;
 use crate::trace::{Event, Packet};
 
 /// A scheduled event.
 #[derive(Clone, Debug)]
-pub(crate) enum Task<M> {
-    Deliver(Packet<M>),
+pub(crate) enum Task {
+    Deliver(Packet),
     DeliverTransfer(Packet<TransferMessage>),
     /// A sync of the log ends: writes become durable, and the log may be trimmed.
     Sync {
@@ -40,7 +41,7 @@ pub(crate) enum Task<M> {
     Request {
         node: NodeId,
         boot: u64,
-        request: Box<(Event<M>, Input<M>)>,
+        request: Box<(Event, Input<AnyMessage>)>,
     },
     TakeSnapshot {
         node: NodeId,
@@ -52,7 +53,7 @@ pub(crate) enum Task<M> {
     },
 }
 
-impl<M> Task<M> {
+impl Task {
     pub(crate) fn node(&self) -> NodeId {
         match self {
             Task::Deliver(packet) => packet.to,
@@ -85,19 +86,19 @@ pub(crate) enum Scope {
 pub(crate) type QueueKey = (MonoTime, u64);
 
 #[derive(Clone, Debug)]
-pub(crate) struct EventQueue<M> {
-    internal: BTreeMap<QueueKey, Task<M>>,
-    external: BTreeMap<QueueKey, Task<M>>,
-    held: BTreeMap<(NodeId, NodeId), Vec<Task<M>>>,
+pub(crate) struct EventQueue {
+    internal: BTreeMap<QueueKey, Task>,
+    external: BTreeMap<QueueKey, Task>,
+    held: BTreeMap<(NodeId, NodeId), Vec<Task>>,
     scheduled: u64,
 }
 
-impl<M> EventQueue<M> {
-    pub(crate) fn new() -> EventQueue<M> {
+impl EventQueue {
+    pub(crate) fn new() -> EventQueue {
         EventQueue { internal: BTreeMap::new(), external: BTreeMap::new(), held: BTreeMap::new(), scheduled: 0 }
     }
 
-    pub(crate) fn schedule(&mut self, due: MonoTime, task: Task<M>) {
+    pub(crate) fn schedule(&mut self, due: MonoTime, task: Task) {
         self.scheduled += 1;
         let queue = if task.is_internal() { &mut self.internal } else { &mut self.external };
         queue.insert((due, self.scheduled), task);
@@ -113,12 +114,12 @@ impl<M> EventQueue<M> {
         }
     }
 
-    pub(crate) fn take(&mut self, key: QueueKey) -> Option<Task<M>> {
+    pub(crate) fn take(&mut self, key: QueueKey) -> Option<Task> {
         self.internal.remove(&key).or_else(|| self.external.remove(&key))
     }
 
     /// Holds a packet on a clogged link.
-    pub(crate) fn hold(&mut self, link: (NodeId, NodeId), arrival: Task<M>) {
+    pub(crate) fn hold(&mut self, link: (NodeId, NodeId), arrival: Task) {
         self.held.entry(link).or_default().push(arrival);
     }
 
@@ -141,7 +142,7 @@ impl<M> EventQueue<M> {
         }
     }
 
-    pub(crate) fn packets(&self) -> Vec<(QueueKey, &Packet<M>)> {
+    pub(crate) fn packets(&self) -> Vec<(QueueKey, &Packet)> {
         let mut packets: Vec<_> = self
             .external
             .iter()

@@ -11,11 +11,10 @@
 use consensus_api::{Input, NodeId, SharedEntry, StateMachine};
 
 use crate::checks::Violation;
-use crate::protocol::Protocol;
 use crate::trace::Event;
 use crate::world::World;
 
-impl<P: Protocol> World<P> {
+impl World {
     /// Returns whether a node applies these committed entries of an epoch on the fast path.
     pub(super) fn takes_fast_path(&self, id: NodeId, epoch: u64, entries: &[SharedEntry]) -> bool {
         let Some(process) = self.process(id).filter(|_| self.config.fast_path) else { return false };

@@ -24,7 +24,6 @@ use crate::checks::Violation;
 use crate::disk::DiskError;
 use crate::faults::atlas::FaultAtlas;
 use crate::faults::plan::{CrashPoint, Fault, PlannedFault, Target};
-use crate::protocol::Protocol;
 use crate::trace::Event;
 use crate::world::World;
 
@@ -94,7 +93,7 @@ impl ActiveFaults {
     }
 }
 
-impl<P: Protocol> World<P> {
+impl World {
     pub fn atlas(&self) -> &FaultAtlas {
         &self.atlas
     }
@@ -166,7 +165,7 @@ impl<P: Protocol> World<P> {
     }
 }
 
-impl<P: Protocol> World<P> {
+impl World {
     /// Returns the nodes that the fault may hit: first the target, then the others.
     fn candidates(&self, planned: &PlannedFault, target: Target) -> Vec<NodeId> {
         let fault = &planned.fault;

@@ -7,7 +7,6 @@ use consensus_api::{LogIndex, LogStore, NodeId, Write};
 use crate::checks::Violation;
 use crate::disk::WriteOutcome;
 use crate::network::Impairment;
-use crate::protocol::Protocol;
 use crate::trace::{DropReason, Event, Packet};
 use crate::world::World;
 use crate::world::event_queue::{QueueKey, Task};
@@ -36,7 +35,7 @@ pub struct PacketFilter {
     pub nth: Option<usize>,
 }
 
-impl<P: Protocol> World<P> {
+impl World {
     /// Crashes a node. It loses its unsynced data except for the survivors.
     pub fn crash(&mut self, id: NodeId, survivors: Survivors) -> Result<(), Violation> {
         let outcomes = WriteOutcome::prefix(survivors.writes, self.unsynced_data(id).writes);
@@ -56,7 +55,7 @@ impl<P: Protocol> World<P> {
         let kept = node.disk.lose_power(&records, outcomes);
         let kept = kept.map_err(|error| Violation::engine(id, error))?;
         self.atlas.mark_down(id);
-        if P::IS_MEASURED {
+        if self.is_measured {
             self.forget_work(id);
             return Ok(());
         }
@@ -200,12 +199,12 @@ impl<P: Protocol> World<P> {
     }
 
     /// Takes the matching packets out of the network, for [`World::deliver_held`].
-    pub fn take_matching(&mut self, filter: &PacketFilter) -> Vec<Packet<P::Message>> {
+    pub fn take_matching(&mut self, filter: &PacketFilter) -> Vec<Packet> {
         self.take_packets(filter)
     }
 
     /// Delivers a packet that was held, but not the replies to it.
-    pub fn deliver_held(&mut self, packet: Packet<P::Message>) -> Result<(), Violation> {
+    pub fn deliver_held(&mut self, packet: Packet) -> Result<(), Violation> {
         self.deliver(packet)
     }
 
@@ -215,8 +214,8 @@ impl<P: Protocol> World<P> {
     }
 
     fn keys(&self, filter: &PacketFilter) -> Vec<QueueKey> {
-        let matches = |packet: &Packet<P::Message>| {
-            let has_kind = |kind: &String| P::name(&packet.message) == *kind;
+        let matches = |packet: &Packet| {
+            let has_kind = |kind: &String| packet.message.name() == *kind;
             filter.from.is_none_or(|from| packet.from == from)
                 && filter.to.is_none_or(|to| packet.to == to)
                 && filter.kind.as_ref().is_none_or(has_kind)
@@ -228,7 +227,7 @@ impl<P: Protocol> World<P> {
         }
     }
 
-    fn take_packets(&mut self, filter: &PacketFilter) -> Vec<Packet<P::Message>> {
+    fn take_packets(&mut self, filter: &PacketFilter) -> Vec<Packet> {
         let keys = self.keys(filter);
         let taken = keys.into_iter().filter_map(|key| self.queue.take(key));
         taken.filter_map(|task| if let Task::Deliver(packet) = task { Some(packet) } else { None }).collect()
@@ -236,7 +235,7 @@ impl<P: Protocol> World<P> {
 
     /// Flushes a running node's tables to its disk. If the flush fails, the process exits.
     pub fn flush_tables(&mut self, id: NodeId) -> Result<(), Violation> {
-        let waits = |node: &&SimulatedNode<P>| node.process.is_some() && node.tables.unflushed() > 0;
+        let waits = |node: &&SimulatedNode| node.process.is_some() && node.tables.unflushed() > 0;
         let Some(node) = self.nodes.get(&id).filter(waits).filter(|_| !self.faults.is_disk_hung(id)) else {
             return Ok(());
         };

@@ -19,7 +19,6 @@ use std::time::Duration;
 use consensus_api::{Ballot, NodeId};
 
 use crate::exemptions::Exemption;
-use crate::protocol::Protocol;
 use crate::world::World;
 use crate::world::request_log::RequestKind;
 
@@ -27,7 +26,7 @@ const LOSS_PERMILLE_MAX: u64 = 50;
 
 type Nodes = BTreeSet<NodeId>;
 
-impl<P: Protocol> World<P> {
+impl World {
     /// Returns the node and a quorum with which it must serve this kind of requests, or the reason why it need not.
     pub(crate) fn serving_quorum(
         &self,
@@ -91,7 +90,7 @@ impl<P: Protocol> World<P> {
     /// Whether only a leader proposes in the current era, or a node that is up has not entered that era.
     fn needs_leader(&self) -> bool {
         let mut statuses = self.ids().into_iter().filter(|id| self.is_up(*id)).filter_map(|id| self.status(id));
-        !P::FAMILIES.is_quepaxa(self.era()) || statuses.any(|status| status.ballot.era() != self.era())
+        !self.engine.families.is_quepaxa(self.era()) || statuses.any(|status| status.ballot.era() != self.era())
     }
 
     /// Whether the node runs at its normal speed on a working disk. Clock drift, blocked log output, and disks that are

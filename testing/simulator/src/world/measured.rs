@@ -2,7 +2,7 @@
 //!
 //! | | a world for tests | a measured world |
 //! | --- | --- | --- |
-//! | engine | known at compile time | any engine, as an [`ErasedEngine`] |
+//! | engine | an implementation of [`Protocol`](crate::Protocol) | any engine, as an [`ErasedEngine`] |
 //! | messages | lost, duplicated and reordered | delayed as by QUIC: `network::connection` |
 //! | CPU and disk | random delays | the [`Costs`] of a machine |
 //! | checks | every invariant | agreement on the committed entries, and that no read is stale |
@@ -24,7 +24,7 @@ use super::{World, WorldConfig};
 use crate::checks::Violation;
 use crate::network::connection::Connection;
 pub use crate::network::connection::Path;
-use crate::protocol::Protocol;
+use crate::protocol::EngineKind;
 
 /// What the steps of a node cost.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -75,9 +75,9 @@ pub struct NodeCounts {
 
 /// The state that only a measured world has.
 #[derive(Debug)]
-pub(crate) struct Measured<M> {
+pub(crate) struct Measured {
     costs: Costs,
-    nodes: Vec<MeasuredNode<M>>,
+    nodes: Vec<MeasuredNode>,
     /// The matrix of connections, with one row for each sender.
     connections: Vec<Connection>,
     /// Bit `n` says that the timers of node `n` may have changed.
@@ -87,7 +87,7 @@ pub(crate) struct Measured<M> {
 }
 
 #[derive(Debug)]
-struct MeasuredNode<M> {
+struct MeasuredNode {
     settings: NodeSettings,
     counts: NodeCounts,
     log: LogCounter,
@@ -97,7 +97,7 @@ struct MeasuredNode<M> {
     /// The time that the engine's thread spends after its current dispatch.
     deferred_ns: u64,
     /// The events that wait for the engine's thread.
-    waiting: Vec<Task<M>>,
+    waiting: Vec<Task>,
     /// Whether the engine is being stepped through the events that have waited.
     is_batching: bool,
     wakes_at: MonoTime,
@@ -106,8 +106,8 @@ struct MeasuredNode<M> {
     has_hung_sync: bool,
 }
 
-impl<M> Measured<M> {
-    pub(super) fn new(costs: Costs, settings: Vec<NodeSettings>) -> Measured<M> {
+impl Measured {
+    pub(super) fn new(costs: Costs, settings: Vec<NodeSettings>) -> Measured {
         assert!(settings.len() < u64::BITS as usize, "a world has at most 63 nodes");
         let node = |settings| MeasuredNode {
             settings,
@@ -127,7 +127,7 @@ impl<M> Measured<M> {
         Measured { costs, nodes, connections, changed_timers: u64::MAX, role_changes: Vec::new() }
     }
 
-    fn node(&mut self, id: NodeId) -> &mut MeasuredNode<M> {
+    fn node(&mut self, id: NodeId) -> &mut MeasuredNode {
         &mut self.nodes[id.0 as usize - 1]
     }
 
@@ -146,10 +146,10 @@ impl<M> Measured<M> {
     }
 }
 
-impl<P: Protocol> World<P> {
+impl World {
     /// Records that a node's timers may have changed.
     pub(super) fn touch(&mut self, id: NodeId) {
-        if P::IS_MEASURED {
+        if self.is_measured {
             self.measured.changed_timers |= 1 << id.0;
         }
     }
@@ -163,7 +163,8 @@ impl<P: Protocol> World<P> {
     }
 }
 
-impl World<ErasedEngine> {
+/// The methods of a measured world. They must not be called on a world from [`World::new`].
+impl World {
     /// Starts a node for each item of `nodes`. Of `config`, only the numbers of nodes, the seed, the limits and the
     /// settings of snapshots count.
     ///
@@ -172,8 +173,8 @@ impl World<ErasedEngine> {
     pub fn measured(config: WorldConfig, costs: Costs, nodes: Vec<NodeSettings>) -> Result<Self, Violation> {
         assert_eq!(config.all_nodes(), nodes.len() as u64, "each node needs its settings");
         let history_bytes = kv_machine::CHANGE_LOG_BYTES_DEFAULT;
-        let mut world =
-            World::with(WorldConfig { fast_path: true, history_bytes, ..config }, Measured::new(costs, nodes))?;
+        let config = WorldConfig { fast_path: true, history_bytes, ..config };
+        let mut world = World::with(EngineKind::of::<ErasedEngine>(), config, Some(Measured::new(costs, nodes)))?;
         world.record_responses();
         Ok(world)
     }

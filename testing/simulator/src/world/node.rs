@@ -12,11 +12,10 @@ use consensus_api::{
 use kv_machine::{Item, KvError, KvMachine, read_applied, schema};
 use memory::{MemorySnapshots, MemoryTables};
 use replica::EngineFactory;
-use replica::core::Core;
 
 use crate::checks::{Identity, IssuedRequest};
 use crate::disk::Disk;
-use crate::protocol::Protocol;
+use crate::protocol::{AnyCore, EngineKind, Recovery};
 use crate::world::WorldConfig;
 use crate::world::applier::Job;
 use crate::world::clock::Clock;
@@ -28,7 +27,7 @@ use crate::world::fault_injector::ArmedCrash;
 use crate::world::snapshots::{SnapshotState, TrimRequest};
 
 #[derive(Debug)]
-pub(crate) struct SimulatedNode<P: Protocol> {
+pub(crate) struct SimulatedNode {
     pub(crate) id: NodeId,
     /// The number of the node's current or last process. It tags the simulator's events, and no node can read it.
     pub(crate) boot: u64,
@@ -48,7 +47,7 @@ pub(crate) struct SimulatedNode<P: Protocol> {
     /// Whether recovery has found permanent damage.
     pub(crate) has_unusable_disk: bool,
     pub(crate) armed: Option<ArmedCrash>,
-    pub(crate) process: Option<Process<P>>,
+    pub(crate) process: Option<Process>,
 }
 
 const STORE_ID_STEP: u128 = 100;
@@ -69,8 +68,9 @@ impl Slowness {
 }
 
 #[derive(Debug)]
-pub(crate) struct Process<P: Protocol> {
-    pub(crate) core: Core<P>,
+pub(crate) struct Process {
+    pub(crate) core: Box<dyn AnyCore>,
+    pub(crate) is_measured: bool,
     pub(crate) machine: KvMachine,
     /// The node's tables, as `machine` accesses them.
     pub(crate) tables: Arc<CountedTables>,
@@ -98,10 +98,10 @@ pub(crate) struct Process<P: Protocol> {
     /// Whether the process is suspended, as by SIGSTOP.
     pub(crate) paused: bool,
     /// Events that wait until the process resumes.
-    pub(crate) held: Vec<Task<P::Message>>,
-    pub(crate) busy: Option<Busy<P::Message>>,
+    pub(crate) held: Vec<Task>,
+    pub(crate) busy: Option<Busy>,
     /// Writes that wait until the hung disk responds.
-    pub(crate) held_by_disk: Vec<Task<P::Message>>,
+    pub(crate) held_by_disk: Vec<Task>,
     pub(crate) connectivity: Connectivity,
     pub(crate) reported: (Role, Option<NodeId>),
 }
@@ -112,8 +112,8 @@ fn memory_of(seed: u64) -> [usize; 3] {
     [seed, seed / 4, seed / 16].map(|choice| [0, 300, 3_000, 1 << 20][choice as usize % 4])
 }
 
-impl<P: Protocol> SimulatedNode<P> {
-    pub(crate) fn new(id: NodeId, clock: Clock) -> SimulatedNode<P> {
+impl SimulatedNode {
+    pub(crate) fn new(id: NodeId, clock: Clock) -> SimulatedNode {
         let tables: Arc<MemoryTables> = Arc::default();
         SimulatedNode {
             id,
@@ -174,7 +174,7 @@ impl<P: Protocol> SimulatedNode<P> {
     /// driver checks its timers only after it has dispatched them.
     pub(crate) fn timer_expires_at(&self) -> Option<MonoTime> {
         let process = self.process.as_ref().filter(|process| !process.paused && !process.has_pending_effects)?;
-        let deadline = process.core.engine().deadline();
+        let deadline = process.core.deadline();
         (deadline < MonoTime::NEVER).then(|| self.clock.world(deadline))
     }
 
@@ -191,7 +191,7 @@ impl<P: Protocol> SimulatedNode<P> {
     }
 
     pub(crate) fn status(&self) -> Option<EngineStatus> {
-        self.process.as_ref().map(|process| process.core.engine().status())
+        self.process.as_ref().map(|process| process.core.status())
     }
 
     /// Returns a key's value as the node's process sees it, or else as stored in the node's tables.
@@ -210,6 +210,7 @@ impl<P: Protocol> SimulatedNode<P> {
 
     pub(crate) fn start(
         &mut self,
+        engine: EngineKind,
         factory: Option<EngineFactory>,
         mut config: EngineConfig,
         founders: Membership,
@@ -230,7 +231,8 @@ impl<P: Protocol> SimulatedNode<P> {
         machine.limit_change_log(world.history_bytes);
         let [unwritten_bytes_max, recent_bytes_max, queued_bytes_max] =
             if world.tables_lag { memory_of(config.seed) } else { [0; 3] };
-        if !P::IS_MEASURED {
+        let is_measured = factory.is_some();
+        if !is_measured {
             machine.limit_queued_writes(queued_bytes_max);
             machine.limit_unwritten_changes(unwritten_bytes_max);
             machine.limit_recent_changes(recent_bytes_max);
@@ -240,10 +242,13 @@ impl<P: Protocol> SimulatedNode<P> {
             machine.bootstrap(Arc::new(founders.clone())).map_err(failed)?;
         }
         let installed = self.snapshots.installed().map_err(|error| replica::ReplicaError::Snapshots(error.into()))?;
-        let core = P::recover_core(factory, (config, founders), (&self.disk, &machine, installed), self.local(now))?;
-        let (status, applied) = (core.engine().status(), core.applied());
+        let recovery =
+            Recovery { factory, config, founders, log: &self.disk, machine: &machine, installed, now: self.local(now) };
+        let core = (engine.recover)(recovery)?;
+        let (status, applied) = (core.status(), core.applied());
         self.process = Some(Process {
             core,
+            is_measured,
             machine,
             tables,
             applied_on_fast_path: None,
@@ -271,7 +276,7 @@ impl<P: Protocol> SimulatedNode<P> {
     }
 }
 
-impl<P: Protocol> Process<P> {
+impl Process {
     pub(crate) fn next_request(&mut self, origin: NodeId, request: IssuedRequest) -> RequestId {
         self.requests.push(request);
         RequestId { origin, boot: self.boot_id, sequence: self.requests.len() as u64 }
@@ -333,7 +338,7 @@ impl<P: Protocol> Process<P> {
         }
         let mut replies = self.machine.apply(entries)?;
         // The machine returns early after many megabytes.
-        while (1..entries.len()).contains(&replies.len()) && P::IS_MEASURED {
+        while (1..entries.len()).contains(&replies.len()) && self.is_measured {
             replies.extend(self.machine.apply(&entries[replies.len()..])?);
         }
         assert_eq!(entries.len(), replies.len(), "the state machine must give one reply for each entry");

@@ -5,22 +5,21 @@ use std::ops::Range;
 
 use consensus_api::codec::CodecError;
 
-use crate::protocol::Protocol;
 use crate::recording::{NodeState, Recorder};
 use crate::trace::Event;
 use crate::world::World;
 use crate::world::node::SimulatedNode;
 
-impl<P: Protocol> World<P> {
+impl World {
     /// Records the events with these numbers. The next event has the number 0.
     pub(crate) fn start_recording(&mut self, window: Range<u64>) {
         self.recorder = Some(Box::new(Recorder::new(window)));
         self.record_states();
     }
 
-    pub(super) fn record_event(&mut self, event: &Event<P::Message>) {
+    pub(super) fn record_event(&mut self, event: &Event) {
         if let Some(recorder) = &mut self.recorder {
-            recorder.add_event::<P>(self.now, event);
+            recorder.add_event(self.now, event);
             self.record_states();
         }
     }
@@ -45,18 +44,18 @@ impl<P: Protocol> World<P> {
         let Some(recorder) = &mut self.recorder else { return };
         recorder.add_states(self.now, last_committed, states);
         // A node's timers are unknown until it has dispatched its effects.
-        let is_settled = |node: &&SimulatedNode<P>| node.process.as_ref().is_none_or(|it| !it.has_pending_effects);
+        let is_settled = |node: &&SimulatedNode| node.process.as_ref().is_none_or(|it| !it.has_pending_effects);
         for node in self.nodes.values().filter(is_settled) {
             recorder.add_timer(self.now, node.id, node.timer_expires_at());
         }
     }
 
-    fn state_of(&self, node: &SimulatedNode<P>) -> NodeState {
+    fn state_of(&self, node: &SimulatedNode) -> NodeState {
         let no_writes = VecDeque::new();
         let pending = node.process.as_ref().map_or(&no_writes, |process| &process.writes);
         let status = node.status();
         let mut state = NodeState::new(node.id, status.as_ref(), &node.disk, pending);
-        state.engine = status.map(|status| P::ENGINES.in_era(status.ballot.era()).name.to_string());
+        state.engine = status.map(|status| self.engine.engines.in_era(status.ballot.era()).name.to_string());
         state.is_paused = node.process.as_ref().is_some_and(|process| process.paused);
         state.cut_to = self.nodes.keys().filter(|to| self.network.is_cut(node.id, **to)).map(|to| to.0).collect();
         state.slow_to = self.nodes.keys().filter(|to| self.network.is_slow(node.id, **to)).map(|to| to.0).collect();

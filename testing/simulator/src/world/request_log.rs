@@ -122,7 +122,7 @@ impl RequestLog {
         }
     }
 
-    pub(super) fn observe<M>(&mut self, now: MonoTime, event: &Event<M>, exemptions: &mut ExemptionCounts) {
+    pub(super) fn observe(&mut self, now: MonoTime, event: &Event, exemptions: &mut ExemptionCounts) {
         match event {
             Event::Proposed(id, data) => self.open(*id, RequestKind::Write, data.len(), now),
             Event::ReadRequested(id, mode) => {

@@ -5,7 +5,6 @@ use consensus_api::{Input, LogIndex, NodeId, ReadMode, Rejection, RequestId};
 use kv_machine::Item;
 
 use crate::checks::Violation;
-use crate::protocol::Protocol;
 use crate::trace::{Event, ReadPath};
 use crate::world::World;
 
@@ -50,7 +49,7 @@ impl Response {
     }
 }
 
-impl<P: Protocol> World<P> {
+impl World {
     /// Requests a read index at a node. Returns `None` if the node is down or paused.
     pub fn read(&mut self, node: NodeId, mode: ReadMode) -> Result<Option<RequestId>, Violation> {
         self.request_read(node, None, mode)
@@ -112,12 +111,14 @@ impl<P: Protocol> World<P> {
     /// As [`World::serve_read`], with tables that have applied everything up to `applied`.
     pub(crate) fn serve_read_at(&mut self, node: NodeId, id: RequestId, applied: LogIndex) -> Result<(), Violation> {
         let pending_reads = self.pending_reads.remove(&id);
-        let read_path =
-            pending_reads.as_ref().filter(|_| !P::IS_MEASURED).map(|pending_reads| self.read_path(node, pending_reads));
+        let read_path = pending_reads
+            .as_ref()
+            .filter(|_| !self.is_measured)
+            .map(|pending_reads| self.read_path(node, pending_reads));
         self.record(Event::ReadServed(id, applied, read_path.unwrap_or_default()));
         self.checks.read_served(id, applied)?;
         if let Some((key, api)) = pending_reads.and_then(|pending_reads| pending_reads.key) {
-            if !P::IS_MEASURED {
+            if !self.is_measured {
                 let seen = self.process(node).map_or(applied, |process| process.applied_by_tables());
                 self.request_log.record_read(id, seen);
             }

@@ -23,7 +23,6 @@ use replica::transfer::TransferManager;
 use replica::{Installations, SnapshotPolicy, SnapshotSettings};
 
 use crate::checks::{Retention, Violation};
-use crate::protocol::Protocol;
 use crate::trace::Event;
 use crate::world::World;
 use crate::world::event_queue::Task;
@@ -83,7 +82,7 @@ fn covered_indexes(store: &MemorySnapshots) -> Vec<LogIndex> {
     stored(store).iter().map(|manifest| manifest.position.index).collect()
 }
 
-impl<P: Protocol> World<P> {
+impl World {
     pub fn kept_snapshots(&self, id: NodeId) -> Vec<Arc<SnapshotManifest>> {
         self.nodes.get(&id).map(|node| stored(&node.snapshots)).unwrap_or_default()
     }

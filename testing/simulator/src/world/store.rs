@@ -5,14 +5,13 @@ use kv_machine::mvcc::{self, Op, Outcome, Rejection};
 use kv_machine::{Item, KeyRange, KvError, KvReader, ScanLimits};
 
 use crate::checks::{StoreState, Violation};
-use crate::protocol::Protocol;
 use crate::trace::Event;
 use crate::world::World;
 
 /// Scan limits that admit all items or changes.
 pub(super) const NO_LIMITS: ScanLimits = ScanLimits { items_max: usize::MAX, bytes_max: usize::MAX };
 
-impl<P: Protocol> World<P> {
+impl World {
     /// Returns a reader of the node's store, or `None` if the node is down or paused.
     pub(crate) fn reader(&self, id: NodeId) -> Option<KvReader> {
         self.process(id).filter(|process| !process.paused).map(|process| process.machine.reader())

@@ -4,12 +4,11 @@ use consensus_api::NodeId;
 use kv_machine::{ChangePosition, Changes, KeyRange, ScanLimits};
 
 use crate::checks::Violation;
-use crate::protocol::Protocol;
 use crate::trace::Event;
 use crate::world::World;
 use crate::world::store::NO_LIMITS;
 
-impl<P: Protocol> World<P> {
+impl World {
     /// Reads a page of changes from a position on. Returns the position at which the watch continues, or `None` if the
     /// node is down or paused.
     pub fn watch(
@@ -45,7 +44,7 @@ impl<P: Protocol> World<P> {
 
     /// Adds changes to the global history if this node is the first to apply them.
     pub(crate) fn record_changes(&mut self, id: NodeId) -> Result<(), Violation> {
-        let Some(process) = self.process(id).filter(|_| !P::IS_MEASURED) else { return Ok(()) };
+        let Some(process) = self.process(id).filter(|_| !self.is_measured) else { return Ok(()) };
         let (reader, revision) = (process.machine.reader(), process.machine.revision());
         let mut next = ChangePosition::from(self.checks.watches.latest() + 1);
         while next.revision <= revision {

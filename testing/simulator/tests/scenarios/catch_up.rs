@@ -112,7 +112,7 @@ fn a_slow_link_carries_each_chunk_once<P: MessageNames>() {
     let chunks = sim.world.kept_snapshots(ONE)[0].bytes().div_ceil(15_000);
     reconnect(&mut sim, &[ONE, TWO]);
     sim.run(10);
-    let is_chunk = |event: &&Event<_>| matches!(event, Event::TransferSent(_, _, words) if words.starts_with("Chunk"));
+    let is_chunk = |event: &&Event| matches!(event, Event::TransferSent(_, _, words) if words.starts_with("Chunk"));
     assert_eq!(sim.history().iter().filter(is_chunk).count() as u64, chunks);
     assert_eq!(sim.installed(THREE), 1);
 }

@@ -160,7 +160,7 @@ fn a_candidate_behind_the_snapshots_catches_up_before_it_leads() {
     let promises = sim.received_messages(TWO, THREE, MultiPaxos::VOTE);
     let says = format!("chosen={base}");
     assert!(promises.iter().any(|promise| promise.contains(&says)), "{promises:?}");
-    let wanted = |event: &Event<_>| matches!(event, Event::SnapshotRequested(TWO, to) if to.to == THREE);
+    let wanted = |event: &Event| matches!(event, Event::SnapshotRequested(TWO, to) if to.to == THREE);
     assert!(sim.history().iter().any(wanted), "node 2 has not sent a snapshot");
     sim.commits_write(THREE);
     sim.converges(&[TWO, THREE]);

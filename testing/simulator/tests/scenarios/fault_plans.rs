@@ -23,12 +23,12 @@ fn command(key: &str) -> Bytes {
 }
 
 /// A cluster that node 1 leads, with a few committed commands.
-fn cluster<P: Protocol>(nodes: u64) -> World<P> {
+fn cluster<P: Protocol>(nodes: u64) -> World {
     let links = LinkFaults { delay: SpanUs::new(100, 1000), ..LinkFaults::default() };
     let sync = SpanUs::new(100, 1000);
     let snapshots = replica::SnapshotSettings::on_demand().with(|settings| settings.tail_entries = 0);
     let config = WorldConfig { nodes, links, sync, snapshots, trace_max: 2000, ..WorldConfig::default() };
-    let mut world = World::new(config).expect("starts");
+    let mut world = World::new::<P>(config).expect("starts");
     world.campaign(ONE).expect("no violation");
     pass(&mut world, 200);
     for key in ["a", "b", "c", "d"] {
@@ -40,18 +40,18 @@ fn cluster<P: Protocol>(nodes: u64) -> World<P> {
     world
 }
 
-fn pass<P: Protocol>(world: &mut World<P>, ms: u64) {
+fn pass(world: &mut World, ms: u64) {
     world.run_until(world.now() + Duration::from_millis(ms)).expect("no violation");
 }
 
-fn live_through<P: Protocol>(plan: &FaultPlan) -> World<P> {
+fn live_through<P: Protocol>(plan: &FaultPlan) -> World {
     let mut world = cluster::<P>(plan.nodes);
     let began = world.now();
     let begins = plan.faults.iter().map(|planned| (planned.at, true, planned));
     let ends = plan.faults.iter().map(|planned| (planned.at + planned.duration, false, planned));
     let mut acts: Vec<(Duration, bool, &PlannedFault)> = begins.chain(ends).collect();
     acts.sort_by_key(|(at, ..)| *at);
-    let fail = |violation: Violation| -> World<P> { panic!("{plan}\n{violation}") };
+    let fail = |violation: Violation| -> World { panic!("{plan}\n{violation}") };
     let mut number = 0;
     for (at, begins, planned) in acts {
         while world.now() < began + at {

@@ -136,7 +136,7 @@ fn entries_over_a_reordering_link<P: MessageNames>(options: EngineOptions) -> us
     }
     sim.converges(&[ONE, TWO, THREE]);
     let carried = sim.history().iter().filter_map(|event| match event {
-        Event::Received(packet) => P::carried_entries(&packet.message),
+        Event::Received(packet) => packet.message.carried_entries(),
         _ => None,
     });
     carried.map(|carried| carried.entries.len()).sum()

@@ -9,9 +9,10 @@ use engine_quepaxa::options::{HEDGING_DELAY_US, REPLACE_SLOW_LEADER};
 use linearizability::{CheckResult, Model};
 use simulator::WorldConfig;
 use simulator::clients::{Clients, Workload};
+use simulator::trace::Packet;
 use simulator::world::{LinkFaults, PacketFilter, SpanUs};
 
-use super::sim::{ONE, Sent, Sim, THREE, TWO, election_timeouts, no_violation};
+use super::sim::{ONE, Sim, THREE, TWO, election_timeouts, no_violation};
 
 const ALL: [NodeId; 3] = [ONE, TWO, THREE];
 
@@ -55,7 +56,7 @@ fn a_crash_of_the_leader_delays_writes_far_less_than_an_election_timeout() {
 
 /// Delays all packets from and to node 1.
 #[derive(Default)]
-struct SlowLinks(VecDeque<(MonoTime, Sent<QuePaxa>)>);
+struct SlowLinks(VecDeque<(MonoTime, Packet)>);
 
 impl SlowLinks {
     const DELAY: Duration = Duration::from_millis(200);
@@ -136,7 +137,7 @@ fn a_hedging_delay_of_a_tenth_of_the_round_trip_keeps_the_history_linearizable()
 }
 
 /// Node 2 proposes its command itself, because its `Forward` is delayed. Returns the command and that message.
-fn decided_by_its_origin(sim: &mut Sim<QuePaxa>) -> (RequestId, Vec<Sent<QuePaxa>>) {
+fn decided_by_its_origin(sim: &mut Sim<QuePaxa>) -> (RequestId, Vec<Packet>) {
     let write = sim.append(TWO, "k", "x");
     let late = sim.take_packets(TWO, ONE, "Forward");
     assert_eq!(late.len(), 1);
@@ -146,7 +147,7 @@ fn decided_by_its_origin(sim: &mut Sim<QuePaxa>) -> (RequestId, Vec<Sent<QuePaxa
 }
 
 /// Delivers the late `Forward` in a new epoch, whose leader does not know of the first copy and proposes the command again.
-fn decide_again(sim: &mut Sim<QuePaxa>, write: RequestId, late: Vec<Sent<QuePaxa>>) {
+fn decide_again(sim: &mut Sim<QuePaxa>, write: RequestId, late: Vec<Packet>) {
     let (copies, first) = (sim.counts().hedged_copies, sim.world.acknowledged_at(write));
     for leader in [TWO, ONE] {
         sim.campaign(leader);

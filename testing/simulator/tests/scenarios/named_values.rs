@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{NodeId, OptionValue, RequestId, codec};
+use consensus_api::{NodeId, OptionValue, RequestId};
 use engine_quepaxa::QuePaxa;
 use engine_quepaxa::options::HEDGING_DELAY_US;
 use simulator::WorldConfig;
@@ -27,7 +27,7 @@ fn cost(sim: &mut Sim<QuePaxa>, since: usize) -> Cost {
     let mut cost = Cost { sent: 0, written: 0 };
     for event in &sim.history()[since..] {
         match event {
-            Event::Sent(packet) if packet.to != ONE => cost.sent += codec::encode(&*packet.message).unwrap().len(),
+            Event::Sent(packet) if packet.to != ONE => cost.sent += packet.message.encoded_bytes().unwrap(),
             Event::Wrote(_, write) => {
                 cost.written += write.entries.size_bytes();
                 cost.written += write.slot_states.values().flatten().map(|state| state.len()).sum::<usize>();

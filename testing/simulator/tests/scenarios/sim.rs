@@ -8,6 +8,7 @@ pub(crate) mod members;
 mod queries;
 pub(crate) mod sessions;
 
+use std::marker::PhantomData;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
@@ -102,12 +103,11 @@ impl MessageNames for Switching {
     const APPEND_REPLY: &str = MultiPaxos::APPEND_REPLY;
 }
 
-pub(crate) type Sent<P> = Packet<<P as consensus_api::Engine>::Message>;
-
 pub(crate) struct Sim<P: MessageNames> {
-    pub(crate) world: World<P>,
-    history: Vec<Event<P::Message>>,
+    pub(crate) world: World,
+    history: Vec<Event>,
     responses: Vec<Response>,
+    engine: PhantomData<P>,
     faults: u64,
     /// The session that was opened last.
     session: SessionId,
@@ -156,9 +156,16 @@ pub(crate) fn frequent_snapshots(entries: u64) -> SnapshotSettings {
 
 impl<P: MessageNames> Sim<P> {
     pub(crate) fn with(config: WorldConfig) -> Sim<P> {
-        let mut world = no_violation(World::new(config));
+        let mut world = no_violation(World::new::<P>(config));
         world.record_responses();
-        Sim { world, history: Vec::new(), responses: Vec::new(), faults: 0, session: sessions::SESSION }
+        Sim {
+            world,
+            history: Vec::new(),
+            responses: Vec::new(),
+            engine: PhantomData,
+            faults: 0,
+            session: sessions::SESSION,
+        }
     }
 
     /// A manual world without a leader.
@@ -270,15 +277,15 @@ impl<P: MessageNames> Sim<P> {
         self.world.duplicate_matching(&matching(from, to, kind))
     }
 
-    pub(crate) fn take_packets(&mut self, from: NodeId, to: NodeId, kind: &str) -> Vec<Sent<P>> {
+    pub(crate) fn take_packets(&mut self, from: NodeId, to: NodeId, kind: &str) -> Vec<Packet> {
         self.world.take_matching(&matching(from, to, kind))
     }
 
     /// Delivers packets that were taken out of the network.
     #[track_caller]
-    pub(crate) fn deliver_held(&mut self, packets: Vec<Sent<P>>) {
+    pub(crate) fn deliver_held(&mut self, packets: Vec<Packet>) {
         for packet in packets {
-            let (from, to, kind) = (packet.from, packet.to, P::name(&packet.message));
+            let (from, to, kind) = (packet.from, packet.to, packet.message.name());
             let before = self.received(from, to, &kind);
             no_violation(self.world.deliver_held(packet));
             no_violation(self.world.run_internal_events());

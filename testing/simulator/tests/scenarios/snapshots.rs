@@ -112,7 +112,8 @@ fn a_snapshot_older_than_the_applied_index_is_ignored<P: MessageNames>() {
         no_violation(sim.world.offer_snapshot(TWO, THREE));
         sim.run(1);
     }
-    let responses = |event: &Event<P::Message>| matches!(event, Event::TransferReceived(THREE, TWO, words) if words.starts_with("Installed"));
+    let responses =
+        |event: &Event| matches!(event, Event::TransferReceived(THREE, TWO, words) if words.starts_with("Installed"));
     assert!(sim.history().iter().any(responses), "node 3 got no offer");
     assert_eq!(sim.installed(THREE), installed);
     assert!(sim.world.applied(THREE).expect("it runs") >= applied);

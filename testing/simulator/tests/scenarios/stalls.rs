@@ -192,7 +192,7 @@ fn a_membership_change_on_slow_disks_causes_no_election<P: MessageNames>() {
 /// The number of entries that have arrived at a node, copies included.
 fn entries_received<P: MessageNames>(sim: &mut Sim<P>, by: NodeId) -> usize {
     let entries = sim.history().iter().filter_map(|event| match event {
-        Event::Received(packet) if packet.to == by => P::carried_entries(&packet.message),
+        Event::Received(packet) if packet.to == by => packet.message.carried_entries(),
         _ => None,
     });
     entries.map(|carried| carried.entries.len()).sum()

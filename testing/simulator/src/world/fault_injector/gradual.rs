@@ -8,7 +8,6 @@ use consensus_api::NodeId;
 use super::ActiveFaults;
 use crate::faults::plan::{Degradation, Fault, PlannedFault};
 use crate::network::Impairment;
-use crate::protocol::Protocol;
 use crate::trace::Event;
 use crate::world::World;
 
@@ -24,7 +23,7 @@ impl ActiveFaults {
     }
 }
 
-impl<P: Protocol> World<P> {
+impl World {
     /// Takes the next step of a gradual fault. Returns false if the fault is not active, or has taken its last step.
     pub fn worsen(&mut self, planned: &PlannedFault) -> bool {
         let active = self.faults.active.get_mut(&planned.number);

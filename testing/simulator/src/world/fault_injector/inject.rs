@@ -20,13 +20,12 @@ use crate::disk::{Damage, DiskError, DiskFault, WriteOutcome};
 use crate::faults::atlas::Loss;
 use crate::faults::plan::{Burst, CrashPoint, Fault, PlannedFault};
 use crate::network::Shape;
-use crate::protocol::Protocol;
 use crate::trace::Event;
 use crate::world::World;
 use crate::world::faults::Survivors;
 use crate::world::node::{SimulatedNode, Slowness};
 
-impl<P: Protocol> World<P> {
+impl World {
     /// Starts a fault. Returns false if the fault has no effect.
     pub(super) fn begin(&mut self, planned: &PlannedFault, node: Option<NodeId>) -> Result<bool, Violation> {
         let random = SeededRandom::new(planned.seed);
@@ -268,10 +267,10 @@ impl<P: Protocol> World<P> {
     }
 }
 
-impl<P: Protocol> World<P> {
+impl World {
     /// Records that the node reaches a crash point. Returns true if an armed crash stopped this process.
     pub(crate) fn reach(&mut self, id: NodeId, point: CrashPoint) -> Result<bool, Violation> {
-        let waits = |node: &SimulatedNode<P>| Some((node.armed.filter(|armed| armed.point == point)?, node.boot));
+        let waits = |node: &SimulatedNode| Some((node.armed.filter(|armed| armed.point == point)?, node.boot));
         let Some((armed, boot)) = self.nodes.get(&id).and_then(waits) else { return Ok(false) };
         self.trigger_crash(armed.number)?;
         Ok(self.nodes.get(&id).is_none_or(|node| node.process.is_none() || node.boot != boot))

@@ -14,12 +14,11 @@ use super::ActiveFaults;
 use crate::checks::Violation;
 use crate::disk::DiskFault;
 use crate::faults::ResidualFault;
-use crate::protocol::Protocol;
 use crate::trace::Event;
 use crate::world::World;
 use crate::world::node::Slowness;
 
-impl<P: Protocol> World<P> {
+impl World {
     /// Removes all faults of links, clocks and disks, except permanent damage, and resumes paused nodes. Stopped nodes
     /// stay down.
     pub fn remove_all_faults(&mut self) {

@@ -11,7 +11,6 @@ use consensus_api::NodeId;
 
 use super::{ActiveFault, ActiveFaults};
 use crate::faults::plan::Fault;
-use crate::protocol::Protocol;
 use crate::world::World;
 use crate::world::event_queue::Task;
 
@@ -49,9 +48,9 @@ impl ActiveFaults {
     }
 }
 
-impl<P: Protocol> World<P> {
+impl World {
     /// Holds a write to a hung disk. Returns the task if the disk works.
-    pub(crate) fn hold_write(&mut self, node: NodeId, task: Task<P::Message>) -> Option<Task<P::Message>> {
+    pub(crate) fn hold_write(&mut self, node: NodeId, task: Task) -> Option<Task> {
         let writes = matches!(task, Task::Sync { .. } | Task::TakeSnapshot { .. });
         if writes
             && self.faults.is_disk_hung(node)
@@ -82,7 +81,7 @@ impl<P: Protocol> World<P> {
 
     /// Reads the output of all nodes, so that the nodes blocked on their output continue.
     pub(super) fn read_output(&mut self) {
-        let is_paused = |world: &World<P>, id| world.faults.at(id).any(|fault| matches!(fault, Fault::Pause(_)));
+        let is_paused = |world: &World, id| world.faults.at(id).any(|fault| matches!(fault, Fault::Pause(_)));
         for id in self.ids() {
             if !self.faults.is_output_blocked() && !is_paused(self, id) {
                 self.resume(id);

@@ -16,6 +16,7 @@ use crate::disk::{Damage, DiskFault};
 use crate::faults::ResidualFault;
 use crate::faults::plan::{Burst, FaultKind};
 use crate::network::Shape;
+use crate::protocol::Protocol;
 use crate::world::faults::Survivors;
 use crate::world::{CpuCost, LinkFaults, SpanUs, WorldConfig};
 
@@ -27,12 +28,12 @@ fn command(key: &str) -> Bytes {
 }
 
 /// A cluster that node 1 leads, with a few committed commands.
-fn cluster<P: Protocol>(nodes: u64) -> World<P> {
+fn cluster<P: Protocol>(nodes: u64) -> World {
     let links = LinkFaults { delay: SpanUs::new(100, 1000), ..LinkFaults::default() };
     let sync = SpanUs::new(100, 1000);
     let snapshots = replica::SnapshotSettings::on_demand().with(|settings| settings.tail_entries = 0);
     let config = WorldConfig { nodes, links, sync, snapshots, trace_max: 2000, ..WorldConfig::default() };
-    let mut world = World::new(config).expect("starts");
+    let mut world = World::new::<P>(config).expect("starts");
     world.campaign(ONE).expect("no violation");
     pass(&mut world, 200);
     for key in ["a", "b", "c", "d"] {
@@ -44,7 +45,7 @@ fn cluster<P: Protocol>(nodes: u64) -> World<P> {
     world
 }
 
-fn pass<P: Protocol>(world: &mut World<P>, ms: u64) {
+fn pass(world: &mut World, ms: u64) {
     world.run_until(world.now() + Duration::from_millis(ms)).expect("no violation");
 }
 
@@ -86,7 +87,7 @@ fn elected<P: Protocol>() {
     let target = NodeId(2);
     let fault = planned(1, Fault::Crash(Target::Node(target), CrashPoint::AfterElected));
     assert!(world.inject(&fault).expect("no violation"));
-    let is_leader = |world: &World<P>| world.status(target).is_some_and(|status| status.role == Role::Leader);
+    let is_leader = |world: &World| world.status(target).is_some_and(|status| status.role == Role::Leader);
     for _ in 0..20 {
         world.campaign(target).expect("no violation");
         pass(&mut world, 50);
@@ -208,7 +209,7 @@ for_each_engine!(a_crash_of_all_nodes_includes_nodes_with_other_faults, power_fo
 
 #[test]
 fn without_a_leader_the_seed_picks_the_target() {
-    let world = World::<Raft>::new(WorldConfig::default()).expect("starts");
+    let world = World::new::<Raft>(WorldConfig::default()).expect("starts");
     assert_eq!(world.leader(), None);
     let hit: BTreeSet<NodeId> = (0..6).map(|seed| world.resolve(Target::Leader, seed)).collect();
     assert_eq!(hit.len(), 3);
@@ -341,7 +342,7 @@ fn majority_runs<P: Protocol>() {
     let mut ways = BTreeSet::new();
     for seed in 0..40 {
         let config = WorldConfig { nodes: 5, seed, ..WorldConfig::default() };
-        let mut world = World::<P>::new(config).expect("starts");
+        let mut world = World::new::<P>(config).expect("starts");
         let chosen = world.atlas().majority_to_repair(seed).expect("all stand");
         world.repair(&chosen).expect("no violation");
         for (_, event) in world.trace().take() {
@@ -366,7 +367,7 @@ fn without_pre_votes_nodes_outside_the_majority_stay_down() {
     let timing = consensus_api::Timing::default().with(|timing| timing.pre_vote = false);
     for seed in 0..20 {
         let config = WorldConfig { seed, timing: timing.clone(), ..WorldConfig::default() };
-        let mut world = World::<Raft>::new(config).expect("starts");
+        let mut world = World::new::<Raft>(config).expect("starts");
         world.repair(&BTreeSet::from([ONE, NodeId(3)])).expect("no violation");
         assert!(!world.is_up(NodeId(2)));
     }
@@ -377,7 +378,7 @@ fn busy_leader<P: Protocol>() {
     world.config.cpu = CpuCost { per_record: Duration::from_millis(1), per_mebibyte: Duration::ZERO };
     let (before, burst) = (world.counts(), Burst { commands: 20, value_bytes: 1 });
     assert!(world.inject(&planned(1, Fault::Burst(Target::Leader, burst))).expect("no violation"));
-    let last_index = |world: &World<P>, id| world.status(id).expect("runs").last_index;
+    let last_index = |world: &World, id| world.status(id).expect("runs").last_index;
     let (at_leader, at_follower) = (last_index(&world, ONE), last_index(&world, NodeId(2)));
     world.propose(ONE, command("later")).expect("no violation");
     pass(&mut world, 19);

@@ -13,7 +13,6 @@ use consensus_api::{MonoTime, NodeId, Write};
 
 use super::Costs;
 use crate::checks::Violation;
-use crate::protocol::Protocol;
 use crate::world::World;
 use crate::world::event_queue::Task;
 
@@ -29,7 +28,7 @@ impl Costs {
     }
 }
 
-impl<P: Protocol> World<P> {
+impl World {
     /// Keeps the engine's thread of a node busy for this much longer.
     pub(super) fn spend(&mut self, id: NodeId, cost_ns: u64) {
         let node = self.measured.node(id);
@@ -70,7 +69,7 @@ impl<P: Protocol> World<P> {
     }
 
     /// Lets an event wait for the engine's thread. Returns the task if it can run now.
-    pub(in crate::world) fn wait_for_engine(&mut self, task: Task<P::Message>) -> Option<Task<P::Message>> {
+    pub(in crate::world) fn wait_for_engine(&mut self, task: Task) -> Option<Task> {
         let (id, free_at) = (task.node(), self.engine_free_at(task.node()));
         let waiting = &mut self.measured.node(id).waiting;
         if matches!(task, Task::CpuFree { .. }) || (free_at == self.now && waiting.is_empty()) {

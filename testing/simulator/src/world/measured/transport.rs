@@ -2,11 +2,9 @@
 //! counts.
 
 use consensus_api::{Lane, NodeId};
-use replica::ErasedEngine;
 
 use super::{Costs, Measured, Path};
 use crate::network::connection::Connection;
-use crate::protocol::Protocol;
 use crate::world::World;
 use crate::world::event_queue::Task;
 
@@ -15,14 +13,14 @@ const REPORT_MESSAGES: u64 = 3;
 /// The typical size of such a message.
 const REPORT_BYTES: u64 = 80;
 
-impl<M> Measured<M> {
+impl Measured {
     fn connection(&mut self, from: NodeId, to: NodeId) -> &mut Connection {
         let place = (from.0 as usize - 1) * self.nodes.len() + to.0 as usize - 1;
         &mut self.connections[place]
     }
 }
 
-impl<P: Protocol> World<P> {
+impl World {
     fn spend_on_message(&mut self, id: NodeId, bytes: usize) {
         let Costs { message_ns, message_kibibyte_ns, .. } = self.measured.costs;
         self.spend(id, message_ns + bytes as u64 * message_kibibyte_ns / 1024);
@@ -33,7 +31,7 @@ impl<P: Protocol> World<P> {
     }
 
     /// Sends a message of this size, and schedules its `arrival`.
-    pub(in crate::world) fn transmit(&mut self, from: NodeId, lane: Lane, bytes: usize, arrival: Task<P::Message>) {
+    pub(in crate::world) fn transmit(&mut self, from: NodeId, lane: Lane, bytes: usize, arrival: Task) {
         let to = arrival.node();
         if !self.has_connection(from, to) {
             return;
@@ -49,12 +47,7 @@ impl<P: Protocol> World<P> {
 
     /// Returns the task if its message, which has this size, has arrived. Otherwise the message waits for the end of a
     /// cut.
-    pub(in crate::world) fn receive(
-        &mut self,
-        from: NodeId,
-        bytes: usize,
-        arrival: Task<P::Message>,
-    ) -> Option<Task<P::Message>> {
+    pub(in crate::world) fn receive(&mut self, from: NodeId, bytes: usize, arrival: Task) -> Option<Task> {
         let to = arrival.node();
         let connection = self.measured.connection(from, to);
         if connection.is_cut() {
@@ -81,7 +74,7 @@ impl<P: Protocol> World<P> {
     }
 }
 
-impl World<ErasedEngine> {
+impl World {
     /// Sets the properties of the link from one node to another.
     pub fn set_path(&mut self, from: NodeId, to: NodeId, path: Path) {
         let connection = self.measured.connection(from, to);

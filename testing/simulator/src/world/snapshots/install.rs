@@ -7,12 +7,11 @@ use consensus_api::{NodeId, SnapshotManifest, SnapshotStore, StateMachine};
 use super::SnapshotReport;
 use crate::checks::Violation;
 use crate::faults::plan::CrashPoint;
-use crate::protocol::Protocol;
 use crate::trace::Event;
 use crate::world::World;
 use crate::world::applier::Job;
 
-impl<P: Protocol> World<P> {
+impl World {
     /// Installs the snapshot after the applier's earlier jobs.
     pub(super) fn enqueue_install(&mut self, id: NodeId, manifest: Arc<SnapshotManifest>) {
         self.enqueue_job(id, Job::Install(manifest));
@@ -50,7 +49,7 @@ impl<P: Protocol> World<P> {
         let state = process.machine.reload();
         let state = state.map_err(|error| Violation::engine(id, error))?;
         process.epoch += 1;
-        if !P::IS_MEASURED {
+        if !self.is_measured {
             self.checks.installed(id, manifest, &state)?;
         }
         self.record(Event::SnapshotInstalled(id, state.position.index));

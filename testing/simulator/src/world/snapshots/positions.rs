@@ -5,10 +5,9 @@
 
 use consensus_api::NodeId;
 
-use crate::protocol::Protocol;
 use crate::world::World;
 
-impl<P: Protocol> World<P> {
+impl World {
     /// Sends a node's position to the members, if its report is due.
     pub(super) fn report_position(&mut self, id: NodeId) {
         let (now, interval) = (self.now, self.config.snapshots.transfer.offer_timeout);
@@ -17,13 +16,13 @@ impl<P: Protocol> World<P> {
         let Some(process) = node.process.as_mut().filter(|it| now.since(it.snapshots.reported_at) >= interval) else {
             return;
         };
-        let (applied, members) = (process.applied_by_tables(), process.core.engine().status().membership);
+        let (applied, members) = (process.applied_by_tables(), process.core.status().membership);
         let snapshots = &mut process.snapshots;
         snapshots.reported_at = now;
         snapshots.manager.applied(applied);
         let position = snapshots.manager.report(local, snapshots.policy.growth());
         for peer in members.peers_of(id) {
-            let is_blocked = match P::IS_MEASURED {
+            let is_blocked = match self.is_measured {
                 true => !self.count_reports(id, peer),
                 false => self.network.is_cut(id, peer) || self.network.is_clogged(id, peer),
             };

@@ -6,12 +6,12 @@ use replica::trim_target;
 use super::{SnapshotReport, TrimRequest, covered_indexes};
 use crate::checks::{LogAfterInstall, LogTrim, Retention, Violation};
 use crate::faults::plan::CrashPoint;
-use crate::protocol::{Family, Protocol};
+use crate::protocol::{AnyMessage, Family};
 use crate::trace::Event;
 use crate::world::World;
 use crate::world::event_queue::Task;
 
-impl<P: Protocol> World<P> {
+impl World {
     /// Requests a snapshot at a node.
     pub fn request_snapshot(&mut self, id: NodeId) {
         if let Some(process) = self.process_mut(id) {
@@ -52,11 +52,11 @@ impl<P: Protocol> World<P> {
         }
         // Like a checkpoint, a snapshot flushes some of the tables' writes.
         let flushed = self.random.below(node.tables.unflushed() as u64 + 1) as usize;
-        node.tables.persist(if P::IS_MEASURED { usize::MAX } else { flushed });
+        node.tables.persist(if self.is_measured { usize::MAX } else { flushed });
         let taken = node.snapshots.take().ok();
         self.check_snapshot_space(id, before)?;
         if let Some(manifest) = &taken {
-            if P::IS_MEASURED {
+            if self.is_measured {
                 self.measured.count_snapshot(id);
             }
             // Records the digest, which an installation of this snapshot must match.
@@ -78,7 +78,7 @@ impl<P: Protocol> World<P> {
     }
 }
 
-impl<P: Protocol> World<P> {
+impl World {
     /// Reports how far the log may be trimmed behind the newest snapshot.
     pub(crate) fn plan_trim(&mut self, id: NodeId) -> Result<(), Violation> {
         let tail_entries = self.config.snapshots.tail_entries;
@@ -124,15 +124,15 @@ impl<P: Protocol> World<P> {
     fn trim_to(&mut self, id: NodeId, TrimRequest { base, retention }: TrimRequest) -> Result<(), Violation> {
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
         let Some(process) = node.process.as_mut() else { return Ok(()) };
-        let status = process.core.engine().status();
-        let input: Input<P::Message> = process.snapshots.installations.trimmed(base, || status.membership);
+        let status = process.core.status();
+        let input: Input<AnyMessage> = process.snapshots.installations.trimmed(base, || status.membership);
         let is_installation = matches!(input, Input::SnapshotInstalled { .. });
         let (old_entries, old_base) = (node.disk.durable_entries(), node.disk.base().index);
         let hard_state = node.disk.durable_hard_state();
         if let Err(error) = node.disk.trim(base) {
             return self.disk_failed(id, error);
         }
-        if P::IS_MEASURED {
+        if self.is_measured {
             return self.input(id, Event::Trimmed(id, base.index), input);
         }
         let persisted = node.persisted();
@@ -162,14 +162,14 @@ impl<P: Protocol> World<P> {
         id: NodeId,
         base: LogId,
         old_entry: Option<&SharedEntry>,
-        cause: Event<P::Message>,
-        input: Input<P::Message>,
+        cause: Event,
+        input: Input<AnyMessage>,
     ) -> Result<(), Violation> {
         let Some(process) = self.process(id) else { return Ok(()) };
         let old_entry = process.entry_at(base.index, old_entry);
         // A Raft engine may have replaced that entry by a write that was not dispatched yet.
-        let is_known = !process.has_pending_effects || !P::FAMILIES.contains(Family::Raft);
-        let before = process.core.engine().status();
+        let is_known = !process.has_pending_effects || !self.engine.families.contains(Family::Raft);
+        let before = process.core.status();
         let (old_last, era) = (before.last_index, before.ballot.era());
         let next = process.next_write();
         if let Input::SnapshotInstalled { base, log_time, membership, .. } = &input {
@@ -184,7 +184,7 @@ impl<P: Protocol> World<P> {
         self.request_log.installed(id, (base.index, new_era), &mut self.checks.exemptions);
         // The end of an era removes its void entries.
         let after = self.status(id).filter(|status| status.ballot.era() == era);
-        let old_last = if P::FAMILIES.is_quepaxa(era) { self.last_valid_index(id) } else { Some(old_last) };
+        let old_last = if self.engine.families.is_quepaxa(era) { self.last_valid_index(id) } else { Some(old_last) };
         if is_known && let Some((old_last, new_last)) = old_last.zip(after.map(|status| status.last_index)) {
             self.checks.log_after_install(
                 id,

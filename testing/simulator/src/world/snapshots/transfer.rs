@@ -9,7 +9,6 @@ use replica::transfer::{RejectReason, TransferManager, TransferMessage};
 use crate::checks::Violation;
 use crate::faults::plan::CrashPoint;
 use crate::network::SendOutcome;
-use crate::protocol::Protocol;
 use crate::trace::{DropReason, Event, Packet};
 use crate::world::World;
 use crate::world::event_queue::Task;
@@ -29,7 +28,7 @@ pub(crate) fn describe(message: &TransferMessage) -> String {
 }
 
 /// Simulates the transfer manager's thread.
-impl<P: Protocol> World<P> {
+impl World {
     pub(crate) fn send_snapshot(&mut self, id: NodeId, wanted: SendSnapshot) -> Result<(), Violation> {
         self.record(Event::SnapshotRequested(id, wanted));
         self.with_transfer_manager(id, |manager, now| manager.send_snapshot(now, wanted))
@@ -85,7 +84,7 @@ impl<P: Protocol> World<P> {
     fn send_transfer(&mut self, from: NodeId, to: NodeId, message: TransferMessage) {
         let message = self.maybe_corrupted(from, message);
         let lane = Lane::Bulk;
-        if P::IS_MEASURED {
+        if self.is_measured {
             let (bytes, stores) = (codec::encoded_bytes(&message).unwrap_or(0), self.stores(from, to));
             let packet = Packet { from, to, lane, stores, message: Arc::new(message) };
             return self.transmit(from, lane, bytes, Task::DeliverTransfer(packet));
@@ -125,7 +124,7 @@ impl<P: Protocol> World<P> {
 
     pub(crate) fn deliver_transfer(&mut self, packet: Packet<TransferMessage>) -> Result<(), Violation> {
         let Packet { from, to, lane, stores, .. } = packet;
-        if P::IS_MEASURED {
+        if self.is_measured {
             let (bytes, message) = (codec::encoded_bytes(&*packet.message).unwrap_or(0), (*packet.message).clone());
             let Some(_) = self.receive(from, bytes, Task::DeliverTransfer(packet)) else { return Ok(()) };
             return self.with_transfer_manager(to, |manager, now| manager.on_message(now, from, message));

@@ -8,7 +8,7 @@ use super::{MessageNames, Sim, matching, no_violation};
 
 impl<P: MessageNames> Sim<P> {
     /// All events so far.
-    pub(crate) fn history(&mut self) -> &[Event<P::Message>] {
+    pub(crate) fn history(&mut self) -> &[Event] {
         let news = self.world.trace().take();
         self.history.extend(news.into_iter().map(|(_, event)| event));
         &self.history
@@ -22,7 +22,7 @@ impl<P: MessageNames> Sim<P> {
     /// The descriptions of received messages of this kind.
     pub(crate) fn received_messages(&mut self, from: NodeId, to: NodeId, kind: &str) -> Vec<String> {
         let arrived = self.history().iter().filter_map(|event| match event {
-            Event::Received(packet) if (packet.from, packet.to) == (from, to) => Some(P::describe(&packet.message)),
+            Event::Received(packet) if (packet.from, packet.to) == (from, to) => Some(packet.message.describe()),
             _ => None,
         });
         arrived.filter(|words| words.split(' ').next() == Some(kind)).collect()
@@ -34,7 +34,7 @@ impl<P: MessageNames> Sim<P> {
 
     /// The number of snapshots that the node has installed.
     pub(crate) fn installed(&mut self, node: NodeId) -> u64 {
-        let is_meant = |it: &&Event<P::Message>| matches!(it, Event::SnapshotInstalled(id, _) if *id == node);
+        let is_meant = |it: &&Event| matches!(it, Event::SnapshotInstalled(id, _) if *id == node);
         self.history().iter().filter(is_meant).count() as u64
     }
 

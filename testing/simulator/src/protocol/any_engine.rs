@@ -1,0 +1,95 @@
+//! Any engine, behind a trait object. The world uses only these types, so it is compiled once for all engines.
+
+use std::fmt;
+
+use consensus_api::{EngineConfig, EngineName, EngineSet, EngineStatus, Input, LogId, LogIndex, Membership, MonoTime};
+use kv_machine::KvMachine;
+use replica::core::{Actions, Core};
+use replica::{EngineFactory, ReplicaError};
+
+use super::any_message::{AnyMessage, unwrap, wrap};
+use super::{Families, Protocol};
+use crate::disk::Disk;
+
+/// An implementation of [`Protocol`], as a value.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct EngineKind {
+    pub(crate) label: EngineName,
+    pub(crate) engines: EngineSet,
+    pub(crate) families: Families,
+    pub(crate) skipped_checks: &'static [&'static str],
+    pub(crate) recover: fn(Recovery<'_>) -> Result<Box<dyn AnyCore>, ReplicaError>,
+}
+
+/// The arguments of [`replica::recover`].
+pub(crate) struct Recovery<'a> {
+    /// The node's own engine, which only the nodes of a measured world have.
+    pub(crate) factory: Option<EngineFactory>,
+    pub(crate) config: EngineConfig,
+    pub(crate) founders: Membership,
+    pub(crate) log: &'a Disk,
+    pub(crate) machine: &'a KvMachine,
+    pub(crate) installed: Option<LogId>,
+    pub(crate) now: MonoTime,
+}
+
+impl EngineKind {
+    // With this attribute, other crates link this crate's copies for the built-in engines instead of compiling their own.
+    #[inline(never)]
+    pub(crate) fn of<P: Protocol>() -> EngineKind {
+        EngineKind {
+            label: P::label(),
+            engines: P::ENGINES,
+            families: P::FAMILIES,
+            skipped_checks: P::SKIPPED_CHECKS,
+            recover: recover::<P>,
+        }
+    }
+}
+
+fn recover<P: Protocol>(recovery: Recovery<'_>) -> Result<Box<dyn AnyCore>, ReplicaError> {
+    let Recovery { factory, config, founders, log, machine, installed, now } = recovery;
+    Ok(match factory {
+        Some(factory) => Box::new(factory.recover(config, founders, log, machine, installed, now)?),
+        None => Box::new(replica::recover::<P, _, _>(config, founders, log, machine, installed, now)?),
+    })
+}
+
+/// The methods of [`Core`] and of its engine.
+pub(crate) trait AnyCore: fmt::Debug + Send {
+    fn step(&mut self, now: MonoTime, input: Input<AnyMessage>);
+    fn take(&mut self) -> Actions<AnyMessage>;
+    fn applied(&self) -> LogIndex;
+    fn has_waiting_reads(&self) -> bool;
+    fn deadline(&self) -> MonoTime;
+    fn status(&self) -> EngineStatus;
+}
+
+impl<P: Protocol> AnyCore for Core<P> {
+    fn step(&mut self, now: MonoTime, input: Input<AnyMessage>) {
+        Core::step(self, now, input.map(unwrap::<P>));
+    }
+
+    fn take(&mut self) -> Actions<AnyMessage> {
+        let Actions { write, messages, apply, reads, rejected, log_read, snapshots, role, connected_peers } =
+            Core::take(self);
+        let messages = messages.into_iter().map(|outgoing| outgoing.map(wrap::<P>)).collect();
+        Actions { write, messages, apply, reads, rejected, log_read, snapshots, role, connected_peers }
+    }
+
+    fn applied(&self) -> LogIndex {
+        Core::applied(self)
+    }
+
+    fn has_waiting_reads(&self) -> bool {
+        Core::has_waiting_reads(self)
+    }
+
+    fn deadline(&self) -> MonoTime {
+        self.engine().deadline()
+    }
+
+    fn status(&self) -> EngineStatus {
+        self.engine().status()
+    }
+}
