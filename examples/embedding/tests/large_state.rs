@@ -80,19 +80,27 @@ async fn take_snapshots<V: Value>(engine: EngineFactory, peak_mib_max: u64) {
     node.shutdown().await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_of_a_large_state_needs_at_most_one_copy_of_it() {
-    const CASE: &str = "LARGE_STATE_CASE";
-    let Ok(case) = std::env::var(CASE) else {
-        for case in 0..4 {
-            let mut command = std::process::Command::new(std::env::current_exe().unwrap());
-            assert!(command.arg("--nocapture").env(CASE, case.to_string()).status().unwrap().success(), "case {case}");
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "make test-long runs it"]
+    async fn a_snapshot_of_a_large_state_needs_at_most_one_copy_of_it() {
+        const CASE: &str = "LARGE_STATE_CASE";
+        let Ok(case) = std::env::var(CASE) else {
+            for case in 0..4 {
+                let mut command = std::process::Command::new(std::env::current_exe().unwrap());
+                assert!(
+                    command.args(["--nocapture", "--ignored"]).env(CASE, case.to_string()).status().unwrap().success(),
+                    "case {case}"
+                );
+            }
+            return;
+        };
+        match [RAFT, MULTI_PAXOS, QUEPAXA].get(case.parse::<usize>().unwrap()) {
+            Some(engine) => within_limit(take_snapshots::<String>(*engine, 2 * STATE_MIB + OTHER_MIB_MAX)).await,
+            // Clones share these values.
+            None => within_limit(take_snapshots::<Arc<str>>(RAFT, STATE_MIB + OTHER_MIB_MAX)).await,
         }
-        return;
-    };
-    match [RAFT, MULTI_PAXOS, QUEPAXA].get(case.parse::<usize>().unwrap()) {
-        Some(engine) => within_limit(take_snapshots::<String>(*engine, 2 * STATE_MIB + OTHER_MIB_MAX)).await,
-        // Clones share these values.
-        None => within_limit(take_snapshots::<Arc<str>>(RAFT, STATE_MIB + OTHER_MIB_MAX)).await,
     }
 }

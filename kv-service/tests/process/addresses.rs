@@ -259,12 +259,12 @@ async fn curl_verifies_the_nodes_and_follows_a_redirect_over_https() {
 with_prerequisites!(
     needs_namespaces,
     each_engine: [a_whole_cluster_comes_back_at_other_addresses],
-    except_quepaxa: [nodes_listen_everywhere_and_follow_their_names_to_new_addresses],
+    raft: [nodes_listen_everywhere_and_follow_their_names_to_new_addresses],
     once: [
         a_small_mtu_causes_one_warning_with_the_address_and_the_error,
         other_machines_are_served_without_certificates_only_if_insecure,
     ],
 );
-with_prerequisites!(needs_namespaces_and_socat, except_quepaxa: [nodes_and_clients_meet_through_published_ports]);
+with_prerequisites!(needs_namespaces_and_socat, paxos: [nodes_and_clients_meet_through_published_ports]);
 with_prerequisites!(needs_namespaces_and_ipv6, once: [peers_and_both_clients_try_every_address_of_a_name]);
 with_prerequisites!(needs_namespaces_and_curl, once: [curl_verifies_the_nodes_and_follows_a_redirect_over_https]);

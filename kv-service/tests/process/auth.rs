@@ -150,9 +150,9 @@ fn has_items(page: &serde_json::Value) -> bool {
     page["items"][0].is_object()
 }
 
-with_each_engine!(
-    users_survive_a_join_a_switch_a_restart_and_a_restore;
-    except_quepaxa: [roles_hold_on_open_connections_of_the_client_protocol],
+tests!(
+    each_engine: [users_survive_a_join_a_switch_a_restart_and_a_restore],
+    quepaxa: [roles_hold_on_open_connections_of_the_client_protocol],
 );
 
 #[tokio::test]

@@ -113,9 +113,11 @@ async fn a_membership_change_on_slow_disks_causes_no_election(engine: &'static s
     }
 }
 
-with_each_engine!(
-    a_follower_behind_a_slow_link_is_sent_each_value_once_after_a_failover,
-    a_large_open_value_on_slow_links_does_not_prevent_an_election,
-    a_node_that_returns_far_behind_loses_the_election,
-    a_membership_change_on_slow_disks_causes_no_election,
+tests!(
+    each_engine: [
+        a_follower_behind_a_slow_link_is_sent_each_value_once_after_a_failover,
+        a_large_open_value_on_slow_links_does_not_prevent_an_election,
+        a_node_that_returns_far_behind_loses_the_election,
+        a_membership_change_on_slow_disks_causes_no_election,
+    ],
 );

@@ -121,10 +121,12 @@ async fn a_deleted_value_leaves_the_backups_after_compact_and_defragment(engine:
     assert!(backup_bytes("after").unwrap() < before / 10);
 }
 
-with_each_engine!(
-    a_deleted_value_leaves_the_backups_after_compact_and_defragment,
-    a_backup_is_restored_with_the_other_engine_and_back,
-    clusters_from_one_backup_share_neither_their_id_nor_a_revision,
+tests!(
+    each_engine: [
+        a_deleted_value_leaves_the_backups_after_compact_and_defragment,
+        a_backup_is_restored_with_the_other_engine_and_back,
+        clusters_from_one_backup_share_neither_their_id_nor_a_revision,
+    ],
 );
 
 #[tokio::test(flavor = "multi_thread")]

@@ -143,7 +143,7 @@ async fn large_values_and_random_packets_do_not_disturb_a_cluster(engine: &'stat
     cluster.assert_same_tables().await;
 }
 
-with_each_engine!(large_values_and_random_packets_do_not_disturb_a_cluster);
+tests!(each_engine: [large_values_and_random_packets_do_not_disturb_a_cluster]);
 
 #[test]
 fn flags_of_etcd_and_files_of_ycsb_get_a_tip() {

@@ -444,13 +444,12 @@ async fn a_watch_resumes_without_a_gap_or_a_duplicate(engine: &'static str) {
     row.assert_all_cells_hold();
 }
 
-with_each_engine!(
-    a_write_without_a_quorum_is_never_reported_as_not_applied_and_then_applied,
-    a_watch_resumes_without_a_gap_or_a_duplicate;
-    except_quepaxa: [
-        at_the_quota_only_writes_that_add_data_are_rejected,
-        at_the_index_limit_only_new_keys_are_rejected,
-        an_oversized_key_or_value_is_rejected,
-        a_request_without_permission_is_denied_and_not_applied,
+tests!(
+    each_engine: [
+        a_write_without_a_quorum_is_never_reported_as_not_applied_and_then_applied,
+        a_watch_resumes_without_a_gap_or_a_duplicate,
     ],
+    raft: [at_the_quota_only_writes_that_add_data_are_rejected, a_request_without_permission_is_denied_and_not_applied],
+    paxos: [at_the_index_limit_only_new_keys_are_rejected],
+    quepaxa: [an_oversized_key_or_value_is_rejected],
 );

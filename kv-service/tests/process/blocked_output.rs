@@ -42,4 +42,4 @@ async fn another_node_leads_and_serves_although_nobody_reads_the_output(engine: 
     }
 }
 
-with_each_engine!(except_quepaxa: [another_node_leads_and_serves_although_nobody_reads_the_output]);
+tests!(each_engine: [another_node_leads_and_serves_although_nobody_reads_the_output]);

@@ -127,10 +127,10 @@ async fn nodes_with_expired_certificates_meet_once_these_are_renewed(engine: &'s
     assert_eq!(https(&cluster, 2, "certs/admin").status(TIMEOUT).await.unwrap().members.len(), 2);
 }
 
-with_each_engine!(except_quepaxa: [
-    the_authority_is_replaced_without_a_restart,
-    nodes_with_expired_certificates_meet_once_these_are_renewed,
-]);
+tests!(
+    paxos: [the_authority_is_replaced_without_a_restart],
+    quepaxa: [nodes_with_expired_certificates_meet_once_these_are_renewed],
+);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_expiry_is_reported_and_half_written_files_change_nothing() {

@@ -102,7 +102,7 @@ async fn each_append_is_applied_once_across_a_leader_failure(cluster: &mut Clust
     }
 }
 
-with_each_engine!(a_client_reads_writes_and_watches_across_a_leader_failure);
+tests!(each_engine: [a_client_reads_writes_and_watches_across_a_leader_failure]);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_that_only_the_leader_logs_has_an_unknown_outcome() {

@@ -24,7 +24,7 @@ async fn a_session_survives_steps_of_the_wall_clock(engine: &'static str) {
     assert!(dates[1] < dates[0], "the node's clock did not go back: {dates:?}");
 }
 
-with_each_engine!(a_session_survives_steps_of_the_wall_clock);
+tests!(each_engine: [a_session_survives_steps_of_the_wall_clock]);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_warns_once_a_day_before_its_certificate_expires() {

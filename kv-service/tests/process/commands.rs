@@ -71,10 +71,12 @@ async fn without_a_majority_a_write_changes_nothing_and_soon_names_the_cause(eng
     assert!(since.elapsed() < Duration::from_secs(7), "{:?}", since.elapsed());
 }
 
-with_each_engine!(
-    every_command_works_on_any_node,
-    a_write_right_after_the_death_of_the_leader_takes_effect_once,
-    without_a_majority_a_write_changes_nothing_and_soon_names_the_cause,
+tests!(
+    each_engine: [
+        every_command_works_on_any_node,
+        a_write_right_after_the_death_of_the_leader_takes_effect_once,
+        without_a_majority_a_write_changes_nothing_and_soon_names_the_cause,
+    ],
 );
 
 #[tokio::test(flavor = "multi_thread")]

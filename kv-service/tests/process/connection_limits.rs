@@ -52,8 +52,8 @@ async fn with_all_connections_taken(engine: &'static str, assert_responds: fn(&s
     }
 }
 
-with_each_engine!(except_quepaxa: [health_and_metrics_respond_when_all_connections_are_taken]);
-with_prerequisites!(needs_curl, except_quepaxa: [health_and_metrics_respond_over_https_when_all_connections_are_taken]);
+tests!(raft: [health_and_metrics_respond_when_all_connections_are_taken]);
+with_prerequisites!(needs_curl, paxos: [health_and_metrics_respond_over_https_when_all_connections_are_taken]);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_address_has_a_limited_number_of_rust_clients() {
@@ -73,19 +73,24 @@ async fn an_address_has_a_limited_number_of_rust_clients() {
     wait_for("a client connects after the others have left", async || fifth.clone().connect().await.ok()).await;
 }
 
-#[cfg(target_os = "linux")]
-#[tokio::test(flavor = "multi_thread")]
-async fn an_http_client_that_reads_nothing_for_30_seconds_is_disconnected() {
-    let cluster = Cluster::start("raft", 1).await;
-    cluster.http_client(&[1]).put("k", &"v".repeat(1 << 20)).await.unwrap();
-    let (mut stream, since) = (TcpStream::connect(cluster.http(1)).unwrap(), std::time::Instant::now());
-    // The responses are more than the buffers of both sockets hold.
-    stream.write_all("GET /v1/kv/k HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(64).as_bytes()).unwrap();
-    // The client learns nothing until it sends again, so look for the node's end in the kernel's table.
-    let ends = format!(":{:04X} 0100007F:{:04X} ", cluster.nodes[&1].http, stream.local_addr().unwrap().port());
-    let is_closed = async || (!std::fs::read_to_string("/proc/net/tcp").unwrap().contains(&ends)).then_some(());
-    // The table can omit a socket while other sockets change.
-    let stays_closed = async || is_closed().await.and(is_closed().await).and(is_closed().await);
-    crate::harness::poll_every(Duration::from_millis(500), "the node closes the connection", stays_closed).await;
-    assert!(since.elapsed() >= Duration::from_secs(30), "{:?}", since.elapsed());
+mod long {
+    use super::*;
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "make test-long runs it"]
+    async fn an_http_client_that_reads_nothing_for_30_seconds_is_disconnected() {
+        let cluster = Cluster::start("raft", 1).await;
+        cluster.http_client(&[1]).put("k", &"v".repeat(1 << 20)).await.unwrap();
+        let (mut stream, since) = (TcpStream::connect(cluster.http(1)).unwrap(), std::time::Instant::now());
+        // The responses are more than the buffers of both sockets hold.
+        stream.write_all("GET /v1/kv/k HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(64).as_bytes()).unwrap();
+        // The client learns nothing until it sends again, so look for the node's end in the kernel's table.
+        let ends = format!(":{:04X} 0100007F:{:04X} ", cluster.nodes[&1].http, stream.local_addr().unwrap().port());
+        let is_closed = async || (!std::fs::read_to_string("/proc/net/tcp").unwrap().contains(&ends)).then_some(());
+        // The table can omit a socket while other sockets change.
+        let stays_closed = async || is_closed().await.and(is_closed().await).and(is_closed().await);
+        crate::harness::poll_every(Duration::from_millis(500), "the node closes the connection", stays_closed).await;
+        assert!(since.elapsed() >= Duration::from_secs(30), "{:?}", since.elapsed());
+    }
 }

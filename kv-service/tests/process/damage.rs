@@ -268,22 +268,34 @@ async fn a_single_node_without_an_intact_snapshot_stops_and_keeps_its_files(engi
     assert_eq!(data_files(&tables), files);
 }
 
-with_each_engine!(
-    a_node_repairs_any_damage_to_a_sorted_file,
-    a_node_stops_at_any_damage_to_the_write_ahead_log,
-    a_node_repairs_its_tables_from_a_stored_snapshot,
-    a_node_repairs_its_tables_from_a_log_that_spans_a_switch,
-    verify_finds_a_flipped_bit_and_the_running_leader_repairs_itself,
-    a_node_with_damaged_tables_serves_nothing_until_a_peer_helps;
-    except_quepaxa: [
-        a_node_repairs_any_damage_to_a_value_file,
-        a_node_repairs_any_damage_to_the_manifest_of_its_tables,
-        a_node_repairs_any_damage_to_the_file_current_of_its_tables,
-        a_node_stops_at_any_damage_to_a_sorted_file_of_its_log,
-        a_node_stops_at_any_damage_to_the_manifest_of_its_log,
-        a_node_stops_at_any_damage_to_the_file_current_of_its_log,
-        a_node_stops_at_any_damage_to_an_archived_file_of_its_log,
-        a_node_stops_at_a_short_write_ahead_log_even_if_its_tables_are_damaged,
-        a_single_node_without_an_intact_snapshot_stops_and_keeps_its_files,
+tests!(
+    each_engine: [
+        a_node_repairs_its_tables_from_a_stored_snapshot,
+        a_node_repairs_its_tables_from_a_log_that_spans_a_switch,
+        verify_finds_a_flipped_bit_and_the_running_leader_repairs_itself,
+        a_node_with_damaged_tables_serves_nothing_until_a_peer_helps,
     ],
+    raft: [a_node_stops_at_a_short_write_ahead_log_even_if_its_tables_are_damaged],
+    paxos: [a_single_node_without_an_intact_snapshot_stops_and_keeps_its_files],
 );
+
+mod long {
+    use super::*;
+
+    long_tests!(
+        each_engine: [a_node_repairs_any_damage_to_a_sorted_file, a_node_stops_at_any_damage_to_the_write_ahead_log],
+        raft: [
+            a_node_repairs_any_damage_to_the_manifest_of_its_tables,
+            a_node_stops_at_any_damage_to_the_manifest_of_its_log,
+        ],
+        paxos: [
+            a_node_repairs_any_damage_to_the_file_current_of_its_tables,
+            a_node_stops_at_any_damage_to_the_file_current_of_its_log,
+        ],
+        quepaxa: [
+            a_node_repairs_any_damage_to_a_value_file,
+            a_node_stops_at_any_damage_to_a_sorted_file_of_its_log,
+            a_node_stops_at_any_damage_to_an_archived_file_of_its_log,
+        ],
+    );
+}

@@ -54,4 +54,4 @@ async fn a_diverged_directory_never_serves_again(engine: &'static str) {
     assert_eq!(cluster.http_client(&[leader]).get("k").await.unwrap().as_deref(), Some(VALUE));
 }
 
-with_each_engine!(a_diverged_directory_never_serves_again);
+tests!(each_engine: [a_diverged_directory_never_serves_again]);

@@ -161,9 +161,11 @@ async fn options_are_listed_and_checked_without_a_cluster(engine: &'static str) 
     assert!(file_versions(directory.path()).is_empty());
 }
 
-with_each_engine!(
-    options_are_listed_and_checked_without_a_cluster,
-    status_shows_each_nodes_options_and_which_are_in_use;
+tests!(
+    each_engine: [
+        options_are_listed_and_checked_without_a_cluster,
+        status_shows_each_nodes_options_and_which_are_in_use,
+    ],
     except_quepaxa: [
         an_option_reaches_the_engine,
         founders_with_different_options_form_no_cluster,

@@ -145,9 +145,11 @@ async fn each_role_change_is_logged_with_its_time_in_microseconds(engine: &'stat
     }
 }
 
-with_each_engine!(
-    no_acknowledged_write_is_lost_when_nodes_are_killed,
-    no_write_at_a_follower_fails_when_the_leader_is_paused_or_killed,
-    five_nodes_serve_with_three_and_reject_requests_with_two,
-    each_role_change_is_logged_with_its_time_in_microseconds,
+tests!(
+    each_engine: [
+        no_acknowledged_write_is_lost_when_nodes_are_killed,
+        no_write_at_a_follower_fails_when_the_leader_is_paused_or_killed,
+        five_nodes_serve_with_three_and_reject_requests_with_two,
+        each_role_change_is_logged_with_its_time_in_microseconds,
+    ],
 );

@@ -130,7 +130,8 @@ async fn nodes_start_on_full_disks_and_deletes_free_space(engine: &'static str) 
 async fn the_advised_quota_is_reached_before_the_disk_is_full(engine: &'static str) {
     const DISK_MB: u64 = 700;
     let Some(mounts) = std::env::var_os(MOUNTS).map(PathBuf::from) else {
-        let test = format!("full_disk::needs_mounts::{engine}::the_advised_quota_is_reached_before_the_disk_is_full");
+        let test =
+            format!("full_disk::long::needs_mounts::{engine}::the_advised_quota_is_reached_before_the_disk_is_full");
         return run_on_small_disks(DISK_MB, &test);
     };
     let mut cluster = Cluster::new(engine, 1, &["--quota-mb", &(DISK_MB / 4).to_string()]);
@@ -152,7 +153,10 @@ async fn the_advised_quota_is_reached_before_the_disk_is_full(engine: &'static s
     }
 }
 
-with_prerequisites!(needs_mounts, except_quepaxa: [
-    nodes_start_on_full_disks_and_deletes_free_space,
-    the_advised_quota_is_reached_before_the_disk_is_full
-]);
+with_prerequisites!(needs_mounts, quepaxa: [nodes_start_on_full_disks_and_deletes_free_space]);
+
+mod long {
+    use super::*;
+
+    with_prerequisites!(needs_mounts, raft: [the_advised_quota_is_reached_before_the_disk_is_full]);
+}

@@ -37,7 +37,7 @@ async fn a_node_is_ready_exactly_while_writes_succeed(engine: &'static str) {
     cluster.http_client(&[left]).put("k", "w").await.unwrap();
 }
 
-with_each_engine!(a_node_is_ready_exactly_while_writes_succeed);
+tests!(each_engine: [a_node_is_ready_exactly_while_writes_succeed]);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_start_blocks_is_live_and_says_why_it_is_not_ready() {

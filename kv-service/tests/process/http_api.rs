@@ -312,8 +312,10 @@ async fn an_expired_session_is_rejected_and_its_keys_are_deleted(cluster: &Clust
     assert_eq!(ask(&node, "DELETE", &format!("/v1/sessions/{session}"), &[], "").json()["ended"], false);
 }
 
-with_each_engine!(
-    counters_sessions_and_redirects_work_at_every_node,
-    a_watch_resumed_at_other_nodes_has_each_change_once_and_in_order;
-    except_quepaxa: [wrong_requests_get_an_error_and_change_nothing],
+tests!(
+    each_engine: [
+        counters_sessions_and_redirects_work_at_every_node,
+        a_watch_resumed_at_other_nodes_has_each_change_once_and_in_order,
+    ],
+    paxos: [wrong_requests_get_an_error_and_change_nothing],
 );

@@ -251,13 +251,15 @@ async fn nodes_join_a_cluster_that_was_restored_from_a_snapshot(engine: &'static
     cluster.assert_same_tables().await;
 }
 
-with_each_engine!(
-    a_new_node_learns_then_votes_and_replaces_lost_founders,
-    a_learner_that_rejoins_with_a_blank_disk_loses_no_write,
-    a_founder_returns_only_with_its_own_disk,
-    a_cluster_outlives_its_only_founder,
-    a_node_that_was_demoted_while_it_was_down_says_so,
-    nodes_join_a_cluster_that_was_restored_from_a_snapshot,
+tests!(
+    each_engine: [
+        a_new_node_learns_then_votes_and_replaces_lost_founders,
+        a_learner_that_rejoins_with_a_blank_disk_loses_no_write,
+        a_founder_returns_only_with_its_own_disk,
+        a_cluster_outlives_its_only_founder,
+        a_node_that_was_demoted_while_it_was_down_says_so,
+        nodes_join_a_cluster_that_was_restored_from_a_snapshot,
+    ],
 );
 
 #[tokio::test(flavor = "multi_thread")]

@@ -62,7 +62,11 @@ async fn history_is_linearizable_under_faults(engine: &'static str, reads: &str)
 }
 
 macro_rules! test_each_read_mode {
-    ($($name:ident: $engine:literal by $reads:literal,)*) => {$(
+    (#[$all:meta] $($name:ident: $engine:literal by $reads:literal,)*) => {
+        test_each_read_mode!($($name: $engine by $reads #[$all],)*);
+    };
+    ($($name:ident: $engine:literal by $reads:literal $(#[$attribute:meta])?,)*) => {$(
+        $(#[$attribute])?
         #[tokio::test(flavor = "multi_thread")]
         async fn $name() {
             history_is_linearizable_under_faults($engine, $reads).await;
@@ -72,15 +76,23 @@ macro_rules! test_each_read_mode {
 
 test_each_read_mode! {
     raft_is_linearizable_under_faults_with_index_reads: "raft" by "index",
-    raft_is_linearizable_under_faults_with_lease_reads: "raft" by "lease",
-    raft_is_linearizable_under_faults_with_log_reads: "raft" by "log",
-    raft_is_linearizable_under_faults_with_quorum_reads: "raft" by "quorum",
     paxos_is_linearizable_under_faults_with_index_reads: "paxos" by "index",
-    paxos_is_linearizable_under_faults_with_lease_reads: "paxos" by "lease",
-    paxos_is_linearizable_under_faults_with_log_reads: "paxos" by "log",
-    paxos_is_linearizable_under_faults_with_quorum_reads: "paxos" by "quorum",
-    // QuePaxa has no leases, and serves an index read as a quorum read.
     quepaxa_is_linearizable_under_faults_with_index_reads: "quepaxa" by "index",
-    quepaxa_is_linearizable_under_faults_with_log_reads: "quepaxa" by "log",
-    quepaxa_is_linearizable_under_faults_with_quorum_reads: "quepaxa" by "quorum",
+}
+
+mod long {
+    use super::*;
+
+    test_each_read_mode! {
+        #[ignore = "make test-long runs it"]
+        raft_is_linearizable_under_faults_with_lease_reads: "raft" by "lease",
+        raft_is_linearizable_under_faults_with_log_reads: "raft" by "log",
+        raft_is_linearizable_under_faults_with_quorum_reads: "raft" by "quorum",
+        paxos_is_linearizable_under_faults_with_lease_reads: "paxos" by "lease",
+        paxos_is_linearizable_under_faults_with_log_reads: "paxos" by "log",
+        paxos_is_linearizable_under_faults_with_quorum_reads: "paxos" by "quorum",
+        // QuePaxa has no leases, and serves an index read as a quorum read.
+        quepaxa_is_linearizable_under_faults_with_log_reads: "quepaxa" by "log",
+        quepaxa_is_linearizable_under_faults_with_quorum_reads: "quepaxa" by "quorum",
+    }
 }

@@ -103,7 +103,7 @@ async fn appends_are_applied_once_and_in_order_despite_packet_loss(engine: &'sta
     }
 }
 
-with_each_engine!(a_cluster_serves_while_links_are_cut, appends_are_applied_once_and_in_order_despite_packet_loss,);
+tests!(each_engine: [a_cluster_serves_while_links_are_cut, appends_are_applied_once_and_in_order_despite_packet_loss]);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_connect_over_a_round_trip_that_their_election_timeout_allows() {

@@ -2,59 +2,60 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, unreachable_pub)]
 
-/// Makes a test of each function for each engine.
+/// Makes tests of functions that take the name of an engine. The groups are optional, and come in this order:
 ///
-/// The functions in `except_quepaxa` run only with Raft and Multi-Paxos. They need a feature that QuePaxa lacks, or their
-/// outcome does not depend on the engine, so that a third run would only take time.
-macro_rules! with_each_engine {
-    (except_quepaxa: [$($other:ident),+ $(,)?] $(,)?) => {
-        with_each_engine!(@engine raft "raft" $($other)+);
-        with_each_engine!(@engine paxos "paxos" $($other)+);
+/// - `each_engine` runs a function with all three engines.
+/// - `except_quepaxa` is for functions that need a feature or an option that QuePaxa lacks.
+/// - `raft`, `paxos` and `quepaxa` run a function with that engine alone, because the engine cannot affect its outcome.
+///   Spread these functions evenly over the engines.
+/// - `once` is for functions without a parameter.
+macro_rules! tests {
+    (@groups $attributes:tt
+        $(each_engine: [$($each:ident),+ $(,)?] $(,)?)?
+        $(except_quepaxa: [$($both:ident),+ $(,)?] $(,)?)?
+        $(raft: [$($raft:ident),+ $(,)?] $(,)?)?
+        $(paxos: [$($paxos:ident),+ $(,)?] $(,)?)?
+        $(quepaxa: [$($quepaxa:ident),+ $(,)?] $(,)?)?
+        $(once: [$($once:ident),+ $(,)?] $(,)?)?
+    ) => {
+        tests!(@engine $attributes raft $($($each)+)? $($($both)+)? $($($raft)+)?);
+        tests!(@engine $attributes paxos $($($each)+)? $($($both)+)? $($($paxos)+)?);
+        tests!(@engine $attributes quepaxa $($($each)+)? $($($quepaxa)+)?);
+        $($(tests!(@test $attributes $once());)+)?
     };
-    ($($test:ident),+ $(,)? $(; except_quepaxa: [$($other:ident),+ $(,)?] $(,)?)?) => {
-        with_each_engine!(@engine raft "raft" $($test)+ $($($other)+)?);
-        with_each_engine!(@engine paxos "paxos" $($test)+ $($($other)+)?);
-        with_each_engine!(@engine quepaxa "quepaxa" $($test)+);
-    };
-    (@engine $engine:ident $name:literal $($(#[$attribute:meta])* $test:ident)*) => {
+    (@engine $attributes:tt $engine:ident $($test:ident)*) => {
         mod $engine {
-            $(
-                #[tokio::test(flavor = "multi_thread")]
-                $(#[$attribute])*
-                async fn $test() {
-                    super::$test($name).await;
-                }
-            )*
+            $(tests!(@test $attributes $test(stringify!($engine)));)*
         }
+    };
+    (@test [$($attribute:meta)?] $test:ident $arguments:tt) => {
+        #[tokio::test(flavor = "multi_thread")]
+        $(#[$attribute])?
+        async fn $test() {
+            super::$test $arguments.await;
+        }
+    };
+    ($first:ident: $($groups:tt)+) => {
+        tests!(@groups [] $first: $($groups)+);
     };
 }
 
-/// Makes ignored tests of functions that need more than the build. The module's name lists the prerequisites, as in
-/// `needs_etcdctl_and_python`, and `make test` runs the tests if `scripts/skipped-tests` finds them all.
-macro_rules! with_prerequisites {
-    (@engine $engine:ident $name:literal $($test:ident)*) => {
-        with_each_engine!(@engine $engine $name $(#[ignore = "make test runs it if it can"] $test)*);
+/// Works like `tests!` inside a module `long`.
+macro_rules! long_tests {
+    ($($groups:tt)+) => {
+        tests!(@groups [ignore = "make test-long runs it"] $($groups)+);
     };
-    (
-        $module:ident
-        $(, each_engine: [$($of_engine:ident),+ $(,)?])?
-        $(, except_quepaxa: [$($other:ident),+ $(,)?])?
-        $(, once: [$($once:ident),+ $(,)?])?
-        $(,)?
-    ) => {
+}
+
+/// Works like `tests!` for functions that need more than the build. The module's name lists the prerequisites, as in
+/// `needs_etcdctl_and_python`, and `scripts/test` runs the tests if it finds them all.
+macro_rules! with_prerequisites {
+    ($module:ident, $($groups:tt)+) => {
         mod $module {
-            $(use super::{$($of_engine),+};)?
-            $(use super::{$($other),+};)?
-            with_prerequisites!(@engine raft "raft" $($($of_engine)+)? $($($other)+)?);
-            with_prerequisites!(@engine paxos "paxos" $($($of_engine)+)? $($($other)+)?);
-            with_prerequisites!(@engine quepaxa "quepaxa" $($($of_engine)+)?);
-            $($(
-                #[tokio::test(flavor = "multi_thread")]
-                #[ignore = "make test runs it if it can"]
-                async fn $once() {
-                    super::$once().await;
-                }
-            )+)?
+            #[allow(unused_imports, reason = "the group `once` does not need it")]
+            use super::*;
+
+            tests!(@groups [ignore = "make test runs it if it can"] $($groups)+);
         }
     };
 }
@@ -95,7 +96,6 @@ mod metrics;
 mod old_cluster;
 mod old_copies;
 mod other_authority;
-mod other_format;
 mod playground;
 mod priority;
 mod quota;
@@ -106,10 +106,15 @@ mod sessions;
 mod signals;
 mod switch;
 mod two_clusters;
-mod upgrade;
 mod watch_cut_off;
 mod web_page;
 mod write_quorum;
+
+/// These tests need another build, which `make test-upgrade` provides.
+mod manual {
+    mod other_format;
+    mod upgrade;
+}
 
 #[cfg(target_os = "linux")]
 mod addresses;

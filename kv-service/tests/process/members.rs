@@ -40,7 +40,7 @@ async fn members_are_added_changed_and_removed(engine: &'static str) {
     a_leader_that_is_removed_transfers_leadership_first(&cluster).await;
 }
 
-with_each_engine!(members_are_added_changed_and_removed);
+tests!(each_engine: [members_are_added_changed_and_removed]);
 
 fn a_learner_is_promoted_and_demoted(cluster: &Cluster) {
     let table = cluster.output_of("members");

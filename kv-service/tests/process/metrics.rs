@@ -87,7 +87,7 @@ async fn metrics_show_requests_and_a_lost_peer(engine: &'static str) {
     assert!(of_peer(&cluster, "lag_entries") >= Some(1.0));
 }
 
-with_each_engine!(metrics_show_requests_and_a_lost_peer);
+tests!(each_engine: [metrics_show_requests_and_a_lost_peer]);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_metric_is_documented_and_every_named_metric_exists() {
@@ -205,7 +205,8 @@ with_prerequisites!(needs_prometheus_client, once: [the_python_client_reads_the_
 with_prerequisites!(
     needs_prometheus,
     once: [
-        the_usual_alert_of_etcd_fires_without_a_leader, every_alert_fires_in_its_unit_test,
+        the_usual_alert_of_etcd_fires_without_a_leader,
+        every_alert_fires_in_its_unit_test,
         prometheus_accepts_the_metrics_and_has_data_for_every_query_of_the_dashboard,
     ],
 );

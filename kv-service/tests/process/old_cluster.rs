@@ -41,7 +41,7 @@ async fn a_restored_node_runs_only_once_the_old_members_have_stopped(engine: &'s
     assert_eq!(cluster.http_client(&[1]).get("k").await.unwrap().as_deref(), Some("saved"));
 }
 
-with_each_engine!(except_quepaxa: [
-    a_blank_node_stops_when_its_old_cluster_dials_it,
-    a_restored_node_runs_only_once_the_old_members_have_stopped,
-]);
+tests!(
+    raft: [a_restored_node_runs_only_once_the_old_members_have_stopped],
+    quepaxa: [a_blank_node_stops_when_its_old_cluster_dials_it],
+);

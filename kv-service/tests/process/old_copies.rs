@@ -63,7 +63,4 @@ async fn peers_reject_an_old_copy_of_a_stopped_node(engine: &'static str) {
     cluster.http_client(&[leader]).put("k", "undisturbed").await.unwrap();
 }
 
-with_each_engine!(
-    peers_reject_an_old_copy_of_a_stopped_node;
-    except_quepaxa: [a_copy_of_a_running_node_never_starts],
-);
+tests!(each_engine: [peers_reject_an_old_copy_of_a_stopped_node], paxos: [a_copy_of_a_running_node_never_starts]);

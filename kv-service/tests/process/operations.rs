@@ -106,7 +106,7 @@ fn steps(page: &str) -> Vec<(&str, &str)> {
     steps
 }
 
-async fn every_command_of_the_page_works(engine: &'static str) {
+async fn every_command_of_the_page_works() {
     let network = Network::new(NAMES.len() as u64);
     let directory = TempDir::new().unwrap();
     let mut machines = BTreeMap::new();
@@ -115,10 +115,7 @@ async fn every_command_of_the_page_works(engine: &'static str) {
         machine.run(&format!("source '{ROOT}/kv-service/tests/process/operations/machine.sh'")).await;
         machines.insert(name, machine);
     }
-    let mut page = read("docs/operations.md");
-    if engine == "paxos" {
-        page = page.replace("raft", "paxos").replace("switch paxos", "switch raft");
-    }
+    let page = read("docs/operations.md");
     for (name, commands) in steps(&page) {
         match commands {
             "exit" => drop(machines.remove(name)),
@@ -170,5 +167,5 @@ async fn systemd_accepts_the_units() {
     assert!(ended.status == Some(0) && !ended.stderr.contains("quorate"), "{ended:?}");
 }
 
-with_prerequisites!(needs_namespaces_and_overlays_and_curl, except_quepaxa: [every_command_of_the_page_works]);
+with_prerequisites!(needs_namespaces_and_overlays_and_curl, once: [every_command_of_the_page_works]);
 with_prerequisites!(needs_systemd, once: [systemd_accepts_the_units]);

@@ -108,10 +108,11 @@ async fn a_node_starts_after_a_power_failure_at_any_sync_of_an_earlier_start(eng
     panic!("no start was completed");
 }
 
-with_each_engine!(
-    a_power_failure_loses_no_acknowledged_write,
-    a_node_exits_on_a_disk_error_and_keeps_acknowledged_writes,
-    a_node_starts_after_a_power_failure_at_any_sync_of_an_earlier_start,
+tests!(
+    each_engine: [
+        a_power_failure_loses_no_acknowledged_write,
+        a_node_exits_on_a_disk_error_and_keeps_acknowledged_writes,
+    ],
 );
 
 /// Shows that the tests above notice a missing sync.
@@ -134,4 +135,10 @@ async fn without_sync_a_power_failure_loses_acknowledged_writes() {
     println!("{remaining} of {acknowledged} acknowledged appends remain");
     assert!(remaining < acknowledged, "no write was lost: these tests do not notice a missing sync");
     cluster.assert_same_tables().await;
+}
+
+mod long {
+    use super::*;
+
+    long_tests!(each_engine: [a_node_starts_after_a_power_failure_at_any_sync_of_an_earlier_start]);
 }

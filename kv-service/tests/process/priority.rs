@@ -20,4 +20,4 @@ async fn leadership_moves_to_the_preferred_node_and_returns_after_its_restart(en
     assert_eq!(cluster.http_client(&[preferred]).get("k").await.unwrap().as_deref(), Some("v"));
 }
 
-with_each_engine!(leadership_moves_to_the_preferred_node_and_returns_after_its_restart);
+tests!(each_engine: [leadership_moves_to_the_preferred_node_and_returns_after_its_restart]);

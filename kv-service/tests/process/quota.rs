@@ -47,4 +47,4 @@ async fn the_quota_rejects_growth_on_every_interface_until_keys_are_deleted(engi
     assert_eq!(gauge(&cluster, 1, "quorate_no_space"), 0);
 }
 
-with_each_engine!(except_quepaxa: [the_quota_rejects_growth_on_every_interface_until_keys_are_deleted]);
+tests!(quepaxa: [the_quota_rejects_growth_on_every_interface_until_keys_are_deleted]);

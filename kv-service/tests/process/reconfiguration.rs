@@ -192,4 +192,8 @@ async fn members_are_added_and_removed_while_members_are_killed(engine: &'static
     assert!(ok > 500 && started.elapsed() < TIMEOUT, "{ok} ok after {:?}", started.elapsed());
 }
 
-with_each_engine!(members_are_added_and_removed_while_members_are_killed);
+mod long {
+    use super::*;
+
+    long_tests!(each_engine: [members_are_added_and_removed_while_members_are_killed]);
+}

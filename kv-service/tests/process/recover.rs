@@ -158,10 +158,12 @@ fn repeat_under_two_ballots(cluster: &Cluster, last: LogIndex, change: fn(Payloa
     store.log().write(&[Write { entries, commit: Some(last), ..Write::default() }]).unwrap();
 }
 
-with_each_engine!(
-    a_follower_keeps_every_write_and_the_old_majority_stops_when_it_returns,
-    old_members_start_again_after_a_recovery_by_mistake,
-    a_recovery_applies_only_the_first_copy_of_a_hedged_command;
+tests!(
+    each_engine: [
+        a_follower_keeps_every_write_and_the_old_majority_stops_when_it_returns,
+        old_members_start_again_after_a_recovery_by_mistake,
+        a_recovery_applies_only_the_first_copy_of_a_hedged_command,
+    ],
     except_quepaxa: [
         a_recovered_cluster_has_the_first_engine_majority_quorums_and_no_priorities,
         stop_at_hole_drops_an_entry_that_another_leader_may_have_replaced,
@@ -171,12 +173,6 @@ with_each_engine!(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_power_failure_at_every_seventh_sync_of_a_recovery_loses_and_repeats_nothing() {
     cut_power(7).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: make test-recovery"]
-async fn a_power_failure_at_any_sync_of_a_recovery_loses_and_repeats_nothing() {
-    cut_power(1).await;
 }
 
 /// Each round appends a letter that only the log has, and cuts the power `step` syncs later than the round before.
@@ -209,4 +205,14 @@ async fn cut_power(step: u64) {
         }
     }
     assert!(refused_starts > 0, "no failure hit the recovery itself");
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "make test-long runs it"]
+    async fn a_power_failure_at_any_sync_of_a_recovery_loses_and_repeats_nothing() {
+        cut_power(1).await;
+    }
 }

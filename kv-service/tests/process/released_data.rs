@@ -85,25 +85,29 @@ async fn a_released_backup_is_restored(engine: &'static str) {
     }
 }
 
-with_each_engine!(a_released_directory_serves_its_data_and_new_writes, a_released_backup_is_restored);
+tests!(each_engine: [a_released_directory_serves_its_data_and_new_writes, a_released_backup_is_restored]);
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "writes into the repository: make record-release"]
-async fn record_this_release() {
-    let folder = releases().join(env!("CARGO_PKG_VERSION"));
-    fs::create_dir_all(&folder).unwrap();
-    for engine in ENGINES {
-        let mut cluster = Cluster::start_with_etcd(engine, 1, &[]).await;
-        write_before_backup(&cluster).await;
-        run(cluster.kv(&["snapshot", "save"]).arg(folder.join(format!("{engine}.backup")))).ok();
-        for line in ["put late after", "append late -the-backup"] {
-            cluster.output_of(line);
+mod manual {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "writes into the repository: make record-release"]
+    async fn record_this_release() {
+        let folder = releases().join(env!("CARGO_PKG_VERSION"));
+        fs::create_dir_all(&folder).unwrap();
+        for engine in ENGINES {
+            let mut cluster = Cluster::start_with_etcd(engine, 1, &[]).await;
+            write_before_backup(&cluster).await;
+            run(cluster.kv(&["snapshot", "save"]).arg(folder.join(format!("{engine}.backup")))).ok();
+            for line in ["put late after", "append late -the-backup"] {
+                cluster.output_of(line);
+            }
+            // A node refuses a copy of a directory that was not closed.
+            cluster.signal(1, "TERM");
+            cluster.wait_for_exit(1).await;
+            let mut tar = Command::new("tar");
+            tar.args(["--exclude=LOG*", "--owner=0", "--group=0", "--numeric-owner", "-czf"]);
+            run(tar.arg(folder.join(format!("{engine}.tar.gz"))).arg("-C").arg(cluster.data_dir(1)).arg(".")).ok();
         }
-        // A node refuses a copy of a directory that was not closed.
-        cluster.signal(1, "TERM");
-        cluster.wait_for_exit(1).await;
-        let mut tar = Command::new("tar");
-        tar.args(["--exclude=LOG*", "--owner=0", "--group=0", "--numeric-owner", "-czf"]);
-        run(tar.arg(folder.join(format!("{engine}.tar.gz"))).arg("-C").arg(cluster.data_dir(1)).arg(".")).ok();
     }
 }

@@ -121,7 +121,9 @@ async fn a_leadership_transfer_makes_no_write_fail_or_wait_for_an_election(engin
     clients.finish(&cluster).await;
 }
 
-with_each_engine!(
-    a_rolling_restart_makes_no_write_fail_or_wait_for_an_election,
-    a_leadership_transfer_makes_no_write_fail_or_wait_for_an_election,
+tests!(
+    each_engine: [
+        a_rolling_restart_makes_no_write_fail_or_wait_for_an_election,
+        a_leadership_transfer_makes_no_write_fail_or_wait_for_an_election,
+    ],
 );

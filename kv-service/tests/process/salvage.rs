@@ -175,9 +175,11 @@ async fn the_directory_of_another_cluster_is_refused_even_without_its_log() {
     salvage_to("salvaged").fails(1, &["different clusters"]);
 }
 
-with_each_engine!(
-    damage_to_applied_entries_costs_no_later_entry,
-    the_replaced_entries_of_an_old_leader_are_not_applied,
-    three_nodes_with_different_damage_lose_nothing,
-    a_single_node_loses_only_the_damaged_block
+tests!(
+    each_engine: [
+        damage_to_applied_entries_costs_no_later_entry,
+        the_replaced_entries_of_an_old_leader_are_not_applied,
+        three_nodes_with_different_damage_lose_nothing,
+        a_single_node_loses_only_the_damaged_block,
+    ],
 );

@@ -42,4 +42,4 @@ async fn sessions_that_are_kept_alive_survive_a_pause_of_a_single_node(engine: &
     assert_eq!(client.sessions(None, ReadOptions::default()).await.unwrap().sessions.len(), 20);
 }
 
-with_each_engine!(sessions_that_are_kept_alive_survive_a_pause_of_a_single_node);
+tests!(each_engine: [sessions_that_are_kept_alive_survive_a_pause_of_a_single_node]);

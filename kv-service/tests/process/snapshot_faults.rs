@@ -221,47 +221,10 @@ async fn a_follower_catches_up_although_sender_and_receiver_crash(engine: &'stat
     test.finish().await;
 }
 
-with_each_engine!(
-    a_damaged_snapshot_is_never_installed,
-    a_follower_catches_up_although_sender_and_receiver_crash;
-    except_quepaxa: [a_full_disk_fails_only_the_snapshot],
-);
+tests!(raft: [a_full_disk_fails_only_the_snapshot]);
 
 /// A node receives nothing before this sync. `power_loss.rs` tests crashes at the earlier ones.
 const SYNCS_OF_A_START: u64 = 16;
-
-/// Each start loses power one sync later than the previous one, until the snapshot is installed.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_follower_catches_up_after_power_failures_at_every_sync_of_a_transfer() {
-    let mut test = SnapshotTest::start("raft").await;
-    test.leave_follower_behind().await;
-    test.stop_writers().await;
-    let follower = test.follower;
-    let pointer = test.cluster.data_dir(follower).join("live");
-    let mut starts = 0;
-    for sync in SYNCS_OF_A_START.. {
-        test.cluster.disks[&follower].kill_at_sync(sync).unwrap();
-        let mark = test.start_follower();
-        let installed = Step::new("replica::applier: snapshot installed", 0.0);
-        let has_exited = wait_for("the node exits or installs the snapshot", async || {
-            if test.cluster.has_exited(follower) {
-                return Some(true);
-            }
-            test.cluster.lines_since(mark).iter().any(|line| installed.matches(line)).then_some(false)
-        })
-        .await;
-        starts += 1;
-        test.crash(follower);
-        if !has_exited || pointer.exists() {
-            break;
-        }
-    }
-    println!("the snapshot was installed at start {starts}");
-    assert!(starts > 5, "{starts} starts are too few for a transfer and an installation");
-    test.start_follower();
-    test.follower_catches_up().await;
-    test.finish().await;
-}
 
 /// A single node takes a snapshot every few entries, so most of its syncs belong to snapshots.
 #[tokio::test(flavor = "multi_thread")]
@@ -294,4 +257,46 @@ async fn a_power_failure_while_taking_a_snapshot_loses_no_write() {
     check(&cluster, &writers.finish().await).await;
     println!("{taken} snapshots");
     assert!(taken > STARTS, "only {taken} snapshots were taken: no power failure was during one");
+}
+
+mod long {
+    use super::*;
+
+    long_tests!(
+        each_engine: [a_damaged_snapshot_is_never_installed, a_follower_catches_up_although_sender_and_receiver_crash],
+    );
+
+    /// Each start loses power one sync later than the previous one, until the snapshot is installed.
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "make test-long runs it"]
+    async fn a_follower_catches_up_after_power_failures_at_every_sync_of_a_transfer() {
+        let mut test = SnapshotTest::start("raft").await;
+        test.leave_follower_behind().await;
+        test.stop_writers().await;
+        let follower = test.follower;
+        let pointer = test.cluster.data_dir(follower).join("live");
+        let mut starts = 0;
+        for sync in SYNCS_OF_A_START.. {
+            test.cluster.disks[&follower].kill_at_sync(sync).unwrap();
+            let mark = test.start_follower();
+            let installed = Step::new("replica::applier: snapshot installed", 0.0);
+            let has_exited = wait_for("the node exits or installs the snapshot", async || {
+                if test.cluster.has_exited(follower) {
+                    return Some(true);
+                }
+                test.cluster.lines_since(mark).iter().any(|line| installed.matches(line)).then_some(false)
+            })
+            .await;
+            starts += 1;
+            test.crash(follower);
+            if !has_exited || pointer.exists() {
+                break;
+            }
+        }
+        println!("the snapshot was installed at start {starts}");
+        assert!(starts > 5, "{starts} starts are too few for a transfer and an installation");
+        test.start_follower();
+        test.follower_catches_up().await;
+        test.finish().await;
+    }
 }

@@ -147,8 +147,6 @@ async fn a_slow_follower_needs_few_snapshots(engine: &'static str) {
     assert!(installations <= 2, "{installations} installations");
 }
 
-with_each_engine!(logs_stay_bounded_and_a_lagging_follower_catches_up, a_slow_follower_needs_few_snapshots,);
-
 /// Each snapshot flushes a small file per table. Without compaction, every snapshot would have more files to link, sync and
 /// send than the previous one.
 #[tokio::test(flavor = "multi_thread")]
@@ -167,18 +165,27 @@ async fn the_files_of_many_small_snapshots_are_compacted() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_store_in_memory_needs_no_more_than_the_limit_and_its_data() {
-    const KEYS: usize = 26;
-    let cluster = Cluster::new("raft", 1, &[]);
-    let mut command = program(cluster.directory.path());
-    command.args(["--engine=raft", "--store=memory", "--memory-mb=256"]);
-    let node = Running::start(command.args(["--listen", &cluster.address(1), "--http", &cluster.http(1)]));
-    let (client, value) = (cluster.http_client(&[1]), "v".repeat(1 << 20));
-    for number in 0..600 {
-        client.put_until_ok(&(number % KEYS).to_string(), &value).await;
+mod long {
+    use super::*;
+
+    long_tests!(
+        each_engine: [logs_stay_bounded_and_a_lagging_follower_catches_up, a_slow_follower_needs_few_snapshots],
+    );
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "make test-long runs it"]
+    async fn a_store_in_memory_needs_no_more_than_the_limit_and_its_data() {
+        const KEYS: usize = 26;
+        let cluster = Cluster::new("raft", 1, &[]);
+        let mut command = program(cluster.directory.path());
+        command.args(["--engine=raft", "--store=memory", "--memory-mb=256"]);
+        let node = Running::start(command.args(["--listen", &cluster.address(1), "--http", &cluster.http(1)]));
+        let (client, value) = (cluster.http_client(&[1]), "v".repeat(1 << 20));
+        for number in 0..600 {
+            client.put_until_ok(&(number % KEYS).to_string(), &value).await;
+        }
+        let peak_mb = memory_bytes(node.child.id(), "VmHWM:") >> 20;
+        assert_eq!(node.interrupt(), Some(0));
+        assert!(peak_mb <= 256 + KEYS as u64, "{peak_mb} MiB");
     }
-    let peak_mb = memory_bytes(node.child.id(), "VmHWM:") >> 20;
-    assert_eq!(node.interrupt(), Some(0));
-    assert!(peak_mb <= 256 + KEYS as u64, "{peak_mb} MiB");
 }

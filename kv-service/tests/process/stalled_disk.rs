@@ -41,4 +41,4 @@ async fn a_leader_whose_disk_hangs_is_replaced_until_the_disk_is_back(engine: &'
     check(&cluster, &writers.finish().await).await;
 }
 
-with_each_engine!(a_leader_whose_disk_hangs_is_replaced_until_the_disk_is_back);
+tests!(each_engine: [a_leader_whose_disk_hangs_is_replaced_until_the_disk_is_back]);

@@ -181,11 +181,13 @@ async fn nodes_join_a_switched_cluster_under_any_name_or_none(engine: &'static s
     cluster.assert_same_tables().await;
 }
 
-with_each_engine!(
-    connections_sessions_watches_and_revisions_continue,
-    the_command_checks_the_members_and_can_be_repeated,
-    a_switched_node_restarts_under_any_name_and_its_backup_is_restored,
-    nodes_join_a_switched_cluster_under_any_name_or_none,
+tests!(
+    each_engine: [
+        connections_sessions_watches_and_revisions_continue,
+        the_command_checks_the_members_and_can_be_repeated,
+        a_switched_node_restarts_under_any_name_and_its_backup_is_restored,
+        nodes_join_a_switched_cluster_under_any_name_or_none,
+    ],
 );
 
 #[tokio::test(flavor = "multi_thread")]

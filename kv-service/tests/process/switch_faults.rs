@@ -160,8 +160,15 @@ async fn every_engine_switches_to_every_other_engine_under_writes() {
     check(&cluster, &writers.finish().await).await;
 }
 
-with_each_engine!(
-    the_history_of_twenty_switches_with_faults_is_linearizable,
-    a_power_failure_during_a_switch_loses_nothing,
-    a_node_that_was_away_for_several_eras_catches_up_and_votes,
+tests!(
+    each_engine: [
+        a_power_failure_during_a_switch_loses_nothing,
+        a_node_that_was_away_for_several_eras_catches_up_and_votes,
+    ],
 );
+
+mod long {
+    use super::*;
+
+    long_tests!(each_engine: [the_history_of_twenty_switches_with_faults_is_linearizable]);
+}

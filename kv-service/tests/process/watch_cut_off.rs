@@ -46,4 +46,4 @@ async fn watches_leave_a_node_that_is_cut_off(engine: &'static str) {
     }
 }
 
-with_each_engine!(watches_leave_a_node_that_is_cut_off);
+tests!(each_engine: [watches_leave_a_node_that_is_cut_off]);

@@ -72,11 +72,13 @@ async fn a_campaign_that_cannot_succeed_is_rejected_and_the_leader_stays(engine:
     assert_eq!(cluster.wait_until_up(2).await.ballot, before.ballot);
 }
 
-with_each_engine!(except_quepaxa: [
-    a_campaign_that_cannot_succeed_is_rejected_and_the_leader_stays,
-    two_of_five_commit_and_a_later_leader_has_their_writes,
-    neither_a_restart_nor_a_new_node_changes_the_write_quorum,
-]);
+tests!(
+    except_quepaxa: [
+        a_campaign_that_cannot_succeed_is_rejected_and_the_leader_stays,
+        two_of_five_commit_and_a_later_leader_has_their_writes,
+        neither_a_restart_nor_a_new_node_changes_the_write_quorum,
+    ],
+);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn founders_with_different_write_quorums_form_no_cluster() {

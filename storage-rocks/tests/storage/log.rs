@@ -76,11 +76,6 @@ fn a_delayed_write_takes_longer_and_is_durable() {
     assert_eq!(disk.open_log().unwrap().read(LogIndex(1)..=LogIndex(9), NO_LIMIT).unwrap().len(), 3);
 }
 
-#[test]
-fn without_sync_only_whole_writes_are_lost() {
-    log_store::run_all(Disk::without_sync);
-}
-
 /// Damages the write-ahead log. The batches end at these offsets.
 type Damage = fn(&mut Vec<u8>, &[usize]);
 
@@ -402,4 +397,14 @@ fn files_stay_small_over_a_million_entries_with_trims() {
     let log = disk.open_log().unwrap();
     let recovered = log.recover(1 << 30).unwrap();
     assert_eq!((log.base().index, recovered.tail.len() as u64), (LogIndex(ENTRIES - TAIL), TAIL));
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "make test-long runs it"]
+    fn without_sync_only_whole_writes_are_lost() {
+        log_store::run_all(Disk::without_sync);
+    }
 }

@@ -177,22 +177,27 @@ mod power_failure {
     use super::*;
     use crate::snapshot_disk::{Child, directory_of_child};
 
-    #[test]
-    fn a_repair_continues_after_a_power_failure_at_any_sync() {
-        let disk = store_trimmed_to(10);
-        remove(&tables_file(&disk, "CURRENT"));
-        for sync in 1.. {
-            let child = Child::on_a_copy_of(&disk.path());
-            child.disk.kill_at_sync(sync).unwrap();
-            let survived = child.run("repair::power_failure::child_process_repairs").success();
-            child.disk.lose_power(UnsyncedData::Lost).unwrap();
-            let store = RocksStore::open_for_repair(&child.path(), OWNER, OPTIONS).unwrap();
-            assert!(!survived || store.table_damage().is_none(), "a finished repair is durable");
-            assert!(store.repair_tables().unwrap(), "sync {sync}");
-            assert_eq!(index_of(&store.tables()), 20, "sync {sync}");
-            assert_log_is_intact(&store, 10);
-            if survived {
-                break;
+    mod long {
+        use super::*;
+
+        #[test]
+        #[ignore = "make test-long runs it"]
+        fn a_repair_continues_after_a_power_failure_at_any_sync() {
+            let disk = store_trimmed_to(10);
+            remove(&tables_file(&disk, "CURRENT"));
+            for sync in 1.. {
+                let child = Child::on_a_copy_of(&disk.path());
+                child.disk.kill_at_sync(sync).unwrap();
+                let survived = child.run("repair::power_failure::child_process_repairs").success();
+                child.disk.lose_power(UnsyncedData::Lost).unwrap();
+                let store = RocksStore::open_for_repair(&child.path(), OWNER, OPTIONS).unwrap();
+                assert!(!survived || store.table_damage().is_none(), "a finished repair is durable");
+                assert!(store.repair_tables().unwrap(), "sync {sync}");
+                assert_eq!(index_of(&store.tables()), 20, "sync {sync}");
+                assert_log_is_intact(&store, 10);
+                if survived {
+                    break;
+                }
             }
         }
     }

@@ -203,36 +203,41 @@ fn tables_can_be_read_without_a_restore() {
 }
 
 #[test]
-fn a_power_failure_leaves_a_complete_directory_or_none() {
-    let (manifest, file) = exported(30);
-    let blank = TempDir::new().unwrap();
-    fs::write(blank.path().join("something"), "x").unwrap();
-    let mut seen = Vec::new();
-    for sync in 1.. {
-        let child = Child::on_a_copy_of(blank.path());
-        fs::write(input_file(&child.path()), &file).unwrap();
-        child.disk.kill_at_sync(sync).unwrap();
-        let survived = child.run("restore::child_process_restores").success();
-        child.disk.lose_power(UnsyncedData::Lost).unwrap();
-        let target = child.path().join("node");
-        seen.push(target.exists());
-        if !target.exists() {
-            restore().run(&file[..], &target).unwrap();
-        }
-        check(&target, &manifest, OWNER);
-        if survived {
-            break;
-        }
-    }
-    seen.dedup();
-    assert_eq!(seen, [false, true]);
-}
-
-#[test]
 #[ignore = "a child process of other tests"]
 fn child_process_restores() {
     let Some(path) = directory_of_child() else { return };
     let file = fs::File::open(input_file(&path)).unwrap();
     restore().run(file, &path.join("node")).unwrap();
     std::process::exit(0);
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "make test-long runs it"]
+    fn a_power_failure_leaves_a_complete_directory_or_none() {
+        let (manifest, file) = exported(30);
+        let blank = TempDir::new().unwrap();
+        fs::write(blank.path().join("something"), "x").unwrap();
+        let mut seen = Vec::new();
+        for sync in 1.. {
+            let child = Child::on_a_copy_of(blank.path());
+            fs::write(input_file(&child.path()), &file).unwrap();
+            child.disk.kill_at_sync(sync).unwrap();
+            let survived = child.run("restore::child_process_restores").success();
+            child.disk.lose_power(UnsyncedData::Lost).unwrap();
+            let target = child.path().join("node");
+            seen.push(target.exists());
+            if !target.exists() {
+                restore().run(&file[..], &target).unwrap();
+            }
+            check(&target, &manifest, OWNER);
+            if survived {
+                break;
+            }
+        }
+        seen.dedup();
+        assert_eq!(seen, [false, true]);
+    }
 }

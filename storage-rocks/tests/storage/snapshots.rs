@@ -74,35 +74,6 @@ fn child_process_installs() {
 }
 
 #[test]
-fn a_power_failure_during_an_import_leaves_the_old_or_the_new_tables() {
-    let (_, file) = exported(40);
-    let blank = Disk::default();
-    write(&blank.open_store().unwrap(), 1..=10);
-    let mut seen = Vec::new();
-    for sync in 1.. {
-        let child = Child::on_a_copy_of(&blank.path());
-        fs::write(input_file(&child.path()), &file).unwrap();
-        child.disk.kill_at_sync(sync).unwrap();
-        let survived = child.run("snapshots::child_process_imports").success();
-        child.disk.lose_power(UnsyncedData::Lost).unwrap();
-        let store = open(&child.path());
-        let snapshots = store.snapshots();
-        seen.push(index_of(&store.tables()));
-        for manifest in snapshots.list().unwrap() {
-            snapshots.export(manifest.id, &mut std::io::sink()).unwrap();
-        }
-        let manifest = snapshots.import(&file[..]).unwrap();
-        snapshots.install(manifest.id).unwrap();
-        assert_eq!(index_of(&store.tables()), 40);
-        if survived {
-            break;
-        }
-    }
-    seen.dedup();
-    assert_eq!(seen, [10, 40]);
-}
-
-#[test]
 #[ignore = "a child process of other tests"]
 fn child_process_imports() {
     let Some(path) = directory_of_child() else { return };
@@ -112,35 +83,6 @@ fn child_process_imports() {
     let manifest = store.snapshots().import(fs::File::open(input_file(&path)).unwrap()).unwrap();
     store.snapshots().install(manifest.id).unwrap();
     std::process::exit(0);
-}
-
-#[test]
-fn a_power_failure_leaves_a_complete_snapshot_or_none() {
-    let disk = Disk::default();
-    let store = disk.open_store().unwrap();
-    write(&store, 1..=20);
-    store.snapshots().take().unwrap();
-    drop(store);
-    let mut seen = Vec::new();
-    for sync in 1.. {
-        let child = Child::on_a_copy_of(&disk.path());
-        child.disk.kill_at_sync(sync).unwrap();
-        let survived = child.run("snapshots::child_process_takes_a_snapshot").success();
-        child.disk.lose_power(UnsyncedData::Lost).unwrap();
-        let store = open(&child.path());
-        let snapshots = store.snapshots();
-        let kept = snapshots.list().unwrap();
-        assert!(index_of(&store.tables()) >= 20 && kept.iter().any(|manifest| manifest.position.index == LogIndex(20)));
-        for manifest in &kept {
-            snapshots.export(manifest.id, &mut std::io::sink()).unwrap();
-        }
-        assert_eq!(names(&child.path().join("snapshots")).len(), kept.len(), "nothing else is left");
-        seen.push(kept.len());
-        if survived {
-            break;
-        }
-    }
-    assert!(seen.is_sorted() && seen.first() == Some(&1) && seen.last() == Some(&2), "{seen:?}");
 }
 
 #[test]
@@ -452,4 +394,70 @@ fn the_applied_state_is_read_consistently() {
     WRITTEN_MEANWHILE.set(Some(store.tables()));
     let taken = store.snapshots().take().unwrap();
     assert!(WRITTEN_MEANWHILE.take().is_none() && taken.position.index == LogIndex(21));
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "make test-long runs it"]
+    fn a_power_failure_during_an_import_leaves_the_old_or_the_new_tables() {
+        let (_, file) = exported(40);
+        let blank = Disk::default();
+        write(&blank.open_store().unwrap(), 1..=10);
+        let mut seen = Vec::new();
+        for sync in 1.. {
+            let child = Child::on_a_copy_of(&blank.path());
+            fs::write(input_file(&child.path()), &file).unwrap();
+            child.disk.kill_at_sync(sync).unwrap();
+            let survived = child.run("snapshots::child_process_imports").success();
+            child.disk.lose_power(UnsyncedData::Lost).unwrap();
+            let store = open(&child.path());
+            let snapshots = store.snapshots();
+            seen.push(index_of(&store.tables()));
+            for manifest in snapshots.list().unwrap() {
+                snapshots.export(manifest.id, &mut std::io::sink()).unwrap();
+            }
+            let manifest = snapshots.import(&file[..]).unwrap();
+            snapshots.install(manifest.id).unwrap();
+            assert_eq!(index_of(&store.tables()), 40);
+            if survived {
+                break;
+            }
+        }
+        seen.dedup();
+        assert_eq!(seen, [10, 40]);
+    }
+
+    #[test]
+    #[ignore = "make test-long runs it"]
+    fn a_power_failure_leaves_a_complete_snapshot_or_none() {
+        let disk = Disk::default();
+        let store = disk.open_store().unwrap();
+        write(&store, 1..=20);
+        store.snapshots().take().unwrap();
+        drop(store);
+        let mut seen = Vec::new();
+        for sync in 1.. {
+            let child = Child::on_a_copy_of(&disk.path());
+            child.disk.kill_at_sync(sync).unwrap();
+            let survived = child.run("snapshots::child_process_takes_a_snapshot").success();
+            child.disk.lose_power(UnsyncedData::Lost).unwrap();
+            let store = open(&child.path());
+            let snapshots = store.snapshots();
+            let kept = snapshots.list().unwrap();
+            assert!(
+                index_of(&store.tables()) >= 20 && kept.iter().any(|manifest| manifest.position.index == LogIndex(20))
+            );
+            for manifest in &kept {
+                snapshots.export(manifest.id, &mut std::io::sink()).unwrap();
+            }
+            assert_eq!(names(&child.path().join("snapshots")).len(), kept.len(), "nothing else is left");
+            seen.push(kept.len());
+            if survived {
+                break;
+            }
+        }
+        assert!(seen.is_sorted() && seen.first() == Some(&1) && seen.last() == Some(&2), "{seen:?}");
+    }
 }

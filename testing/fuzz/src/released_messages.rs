@@ -113,12 +113,16 @@ fn the_messages_of_every_release_have_the_same_bytes_and_values() {
     }
 }
 
-#[test]
-#[ignore = "writes into the repository: make record-release"]
-fn record_this_release() {
-    let folder = releases().join(env!("CARGO_PKG_VERSION")).join("messages");
-    fs::create_dir_all(&folder).unwrap();
-    for recording in RECORDINGS {
-        fs::write(folder.join(recording.name), (recording.record)()).unwrap();
+mod manual {
+    use super::*;
+
+    #[test]
+    #[ignore = "writes into the repository: make record-release"]
+    fn record_this_release() {
+        let folder = releases().join(env!("CARGO_PKG_VERSION")).join("messages");
+        fs::create_dir_all(&folder).unwrap();
+        for recording in RECORDINGS {
+            fs::write(folder.join(recording.name), (recording.record)()).unwrap();
+        }
     }
 }

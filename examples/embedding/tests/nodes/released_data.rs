@@ -32,15 +32,19 @@ async fn a_released_directory_serves_its_state_and_new_commands() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "writes into the repository: make record-release"]
-async fn record_this_release() {
-    let cluster = Cluster::new(RAFT, 1);
-    let node = cluster.start(1).await.unwrap();
-    add(&node, "a").await;
-    add(&node, "b").await;
-    node.shutdown().await.unwrap();
-    let folder = releases().join(env!("CARGO_PKG_VERSION"));
-    fs::create_dir_all(&folder).unwrap();
-    copy_directory(&cluster.directory(1), &folder.join("library"));
+mod manual {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "writes into the repository: make record-release"]
+    async fn record_this_release() {
+        let cluster = Cluster::new(RAFT, 1);
+        let node = cluster.start(1).await.unwrap();
+        add(&node, "a").await;
+        add(&node, "b").await;
+        node.shutdown().await.unwrap();
+        let folder = releases().join(env!("CARGO_PKG_VERSION"));
+        fs::create_dir_all(&folder).unwrap();
+        copy_directory(&cluster.directory(1), &folder.join("library"));
+    }
 }

@@ -85,12 +85,6 @@ async fn a_start_fetches_a_snapshot_for_damaged_tables(engine: EngineFactory) {
     repair_from_a_peer(engine, false).await;
 }
 
-/// The scrub does not depend on the engine, and begins after a minute.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_scrub_stops_an_embedded_node_at_damage() {
-    crate::common::within_limit(repair_from_a_peer(quorate::RAFT, true)).await;
-}
-
 async fn the_metrics_cover_the_replica_the_store_and_the_transport(engine: EngineFactory) {
     let cluster = Cluster::new(engine, 3);
     let [one, two, three] = cluster.start_three().await;
@@ -111,3 +105,14 @@ with_each_engine!(
     a_start_fetches_a_snapshot_for_damaged_tables,
     the_metrics_cover_the_replica_the_store_and_the_transport,
 );
+
+mod long {
+    use super::*;
+
+    /// The scrub does not depend on the engine, and begins after a minute.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "make test-long runs it"]
+    async fn the_scrub_stops_an_embedded_node_at_damage() {
+        crate::common::within_limit(repair_from_a_peer(quorate::RAFT, true)).await;
+    }
+}

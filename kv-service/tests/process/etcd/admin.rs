@@ -308,21 +308,21 @@ async fn quepaxa_names_a_leader_exactly_while_it_has_a_quorum() {
     assert_eq!(read(), 503);
 }
 
-with_each_engine!(
-    a_backup_after_a_compaction_and_a_defragmentation_lacks_the_deleted_values,
-    an_idle_node_frees_the_space_of_compacted_values,
-    an_alarm_holds_at_every_node_and_across_restarts_until_it_is_cleared,
-    a_peer_url_comes_back_as_it_was_given,
-    a_node_without_the_flag_withdraws_its_url_and_serves_stale_reads_without_a_quorum;
-    except_quepaxa: [
-        invalid_administration_gets_the_errors_of_etcd,
-        without_space_there_is_an_alarm_and_only_growth_is_rejected,
-        administration_needs_the_admin_role_and_is_audited,
+tests!(
+    each_engine: [
+        a_backup_after_a_compaction_and_a_defragmentation_lacks_the_deleted_values,
+        an_idle_node_frees_the_space_of_compacted_values,
+        an_alarm_holds_at_every_node_and_across_restarts_until_it_is_cleared,
+        a_peer_url_comes_back_as_it_was_given,
+        a_node_without_the_flag_withdraws_its_url_and_serves_stale_reads_without_a_quorum,
     ],
+    raft: [without_space_there_is_an_alarm_and_only_growth_is_rejected],
+    paxos: [administration_needs_the_admin_role_and_is_audited],
+    quepaxa: [invalid_administration_gets_the_errors_of_etcd],
 );
 
 with_prerequisites!(
     needs_etcdctl,
     each_engine: [etcdctl_replaces_a_member],
-    except_quepaxa: [etcdctl_defragments_without_loss_and_saves_a_backup_that_can_be_restored],
+    quepaxa: [etcdctl_defragments_without_loss_and_saves_a_backup_that_can_be_restored],
 );

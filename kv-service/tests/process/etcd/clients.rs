@@ -100,20 +100,24 @@ async fn etcd_client_for_rust_works_across_a_leader_failure(engine: &'static str
     run_across_a_leader_failure(engine, Command::new(program)).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes two minutes and judges latency: make test-etcd"]
-async fn etcdctl_check_perf_passes() {
-    for engine in ["raft", "paxos", "quepaxa"] {
-        let cluster = Cluster::start_with_etcd(engine, 3, &[]).await;
-        let others = [2, 3].map(|id| format!("--endpoints={}", cluster.etcd(id).url()));
-        let output = cluster.etcd(1).etcdctl(&[&others[0], &others[1], "check", "perf", "--load=s"]);
-        assert_eq!(output.lines().last(), Some("PASS"), "{output}");
-        output.lines().filter(|line| line.starts_with("PASS:")).for_each(|line| println!("{engine}: {line}"));
-    }
-}
-
 with_prerequisites!(needs_etcdctl_and_python, each_engine: [etcdctl_works_across_a_leader_failure]);
 with_prerequisites!(needs_patroni, each_engine: [patroni_works_across_a_leader_failure]);
 with_prerequisites!(needs_etcd3gw, each_engine: [etcd3gw_works_across_a_leader_failure]);
 with_prerequisites!(needs_etcd3, each_engine: [etcd3_for_node_works_across_a_leader_failure]);
 with_prerequisites!(needs_etcd_client, each_engine: [etcd_client_for_rust_works_across_a_leader_failure]);
+
+mod manual {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "takes two minutes and judges latency: make test-etcd"]
+    async fn etcdctl_check_perf_passes() {
+        for engine in ["raft", "paxos", "quepaxa"] {
+            let cluster = Cluster::start_with_etcd(engine, 3, &[]).await;
+            let others = [2, 3].map(|id| format!("--endpoints={}", cluster.etcd(id).url()));
+            let output = cluster.etcd(1).etcdctl(&[&others[0], &others[1], "check", "perf", "--load=s"]);
+            assert_eq!(output.lines().last(), Some("PASS"), "{output}");
+            output.lines().filter(|line| line.starts_with("PASS:")).for_each(|line| println!("{engine}: {line}"));
+        }
+    }
+}

@@ -39,14 +39,6 @@ async fn random_requests_get_the_responses_of_etcd(engine: &'static str) {
     compare_with_etcd(engine, 6).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes: make test-etcd"]
-async fn many_random_requests_get_the_responses_of_etcd() {
-    for engine in ["raft", "paxos", "quepaxa"] {
-        compare_with_etcd(engine, 40).await;
-    }
-}
-
 async fn recorded_cases_pass_through_a_leader(engine: &'static str) {
     let cluster = Cluster::start_with_etcd(engine, 1, &PATIENT).await;
     recorded_cases::assert_pass(cluster.etcd(1), &[]);
@@ -67,9 +59,23 @@ async fn recorded_cases_hold_for_etcd() {
     recorded_cases::assert_pass(etcd, &["GET and PUT: 405, plain text", "unknown path: 404, plain text"]);
 }
 
-with_each_engine!(
-    recorded_cases_pass_through_a_follower;
-    except_quepaxa: [recorded_cases_pass_through_a_leader],
-);
+tests!(each_engine: [recorded_cases_pass_through_a_follower], raft: [recorded_cases_pass_through_a_leader]);
 with_prerequisites!(needs_etcd, once: [recorded_cases_hold_for_etcd]);
-with_prerequisites!(needs_etcd_and_python, each_engine: [random_requests_get_the_responses_of_etcd]);
+
+mod manual {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "takes minutes: make test-etcd"]
+    async fn many_random_requests_get_the_responses_of_etcd() {
+        for engine in ["raft", "paxos", "quepaxa"] {
+            compare_with_etcd(engine, 40).await;
+        }
+    }
+}
+
+mod long {
+    use super::*;
+
+    with_prerequisites!(needs_etcd_and_python, each_engine: [random_requests_get_the_responses_of_etcd]);
+}

@@ -193,4 +193,4 @@ async fn a_history_under_faults_is_linearizable_and_has_no_write_twice(engine: &
     cluster.assert_same_tables().await;
 }
 
-with_each_engine!(a_history_under_faults_is_linearizable_and_has_no_write_twice);
+tests!(each_engine: [a_history_under_faults_is_linearizable_and_has_no_write_twice]);

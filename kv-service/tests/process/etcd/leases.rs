@@ -217,12 +217,14 @@ async fn a_user_needs_roles_on_all_keys_of_a_lease(engine: &'static str) {
     assert!(!["lock/lock", "election/leader", "election/observe"].iter().any(|path| allows(2, &writer, path, &name)));
 }
 
-with_each_engine!(
-    a_lease_renewed_at_a_follower_expires_under_a_leader_without_the_api,
-    a_follower_that_lags_renews_a_lease_before_it_has_caught_up,
-    a_lease_has_its_full_time_after_a_switch_a_failover_and_a_restart,
-    a_lock_excludes_clients_of_all_nodes_and_forgets_one_that_gives_up;
-    except_quepaxa: [a_user_needs_roles_on_all_keys_of_a_lease],
+tests!(
+    each_engine: [
+        a_lease_renewed_at_a_follower_expires_under_a_leader_without_the_api,
+        a_follower_that_lags_renews_a_lease_before_it_has_caught_up,
+        a_lease_has_its_full_time_after_a_switch_a_failover_and_a_restart,
+        a_lock_excludes_clients_of_all_nodes_and_forgets_one_that_gives_up,
+    ],
+    paxos: [a_user_needs_roles_on_all_keys_of_a_lease],
 );
 
 with_prerequisites!(needs_etcdctl, each_engine: [etcdctl_shares_locks_and_elections_with_the_services]);

@@ -278,15 +278,15 @@ async fn an_interrupted_export_leaves_no_key_or_is_undone_by_the_next_export(eng
     assert_eq!(keys(target).await, keys(node).await);
 }
 
-with_each_engine!(
-    an_import_keeps_revisions_and_leases_after_an_interrupted_attempt,
-    an_import_continues_after_the_leader_is_killed;
-    except_quepaxa: [a_killed_import_leaves_an_empty_cluster_and_can_be_repeated],
+tests!(
+    each_engine: [
+        an_import_keeps_revisions_and_leases_after_an_interrupted_attempt,
+        an_import_continues_after_the_leader_is_killed,
+    ],
+    quepaxa: [a_killed_import_leaves_an_empty_cluster_and_can_be_repeated],
 );
 with_prerequisites!(
     needs_fetched_etcd_and_openssl,
-    except_quepaxa: [
-        keys_and_leases_move_from_etcd_and_back_without_lower_revisions,
-        an_interrupted_export_leaves_no_key_or_is_undone_by_the_next_export,
-    ]
+    raft: [keys_and_leases_move_from_etcd_and_back_without_lower_revisions],
+    paxos: [an_interrupted_export_leaves_no_key_or_is_undone_by_the_next_export],
 );

@@ -184,7 +184,9 @@ async fn a_node_that_leads_after_a_snapshot_has_the_leases_the_compaction_and_th
     cluster.assert_same_tables().await;
 }
 
-with_each_engine!(
-    a_leader_that_is_cut_off_renews_no_lease_ends_none_and_grants_no_lock,
-    a_node_that_leads_after_a_snapshot_has_the_leases_the_compaction_and_the_events,
+tests!(
+    each_engine: [
+        a_leader_that_is_cut_off_renews_no_lease_ends_none_and_grants_no_lock,
+        a_node_that_leads_after_a_snapshot_has_the_leases_the_compaction_and_the_events,
+    ],
 );

@@ -58,4 +58,4 @@ async fn every_interface_sees_the_writes_of_the_others(engine: &'static str) {
     assert_eq!(cluster.http_client(&[1]).get("k").await.unwrap(), None);
 }
 
-with_each_engine!(every_interface_sees_the_writes_of_the_others);
+tests!(each_engine: [every_interface_sees_the_writes_of_the_others]);

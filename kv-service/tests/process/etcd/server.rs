@@ -118,7 +118,7 @@ async fn etcdctl_works_over_tls_with_a_certificate_or_a_password(engine: &'stati
     assert_fails(password, "role add r", "etcdserver: permission denied");
 }
 
-with_each_engine!(a_login_counts_on_every_node_until_the_password_or_the_user_changes);
+tests!(each_engine: [a_login_counts_on_every_node_until_the_password_or_the_user_changes]);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn web_pages_and_large_requests_are_rejected_and_all_calls_are_counted() {
@@ -219,4 +219,4 @@ async fn a_port_in_use_is_reported_before_the_data_directory_is_made() {
     assert!(!cluster.data_dir(1).exists());
 }
 
-with_prerequisites!(needs_etcdctl, except_quepaxa: [etcdctl_works_over_tls_with_a_certificate_or_a_password]);
+with_prerequisites!(needs_etcdctl, quepaxa: [etcdctl_works_over_tls_with_a_certificate_or_a_password]);

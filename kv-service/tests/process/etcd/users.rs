@@ -39,7 +39,7 @@ async fn etcdctl_manages_the_users_of_every_api(engine: &'static str) {
     assert_eq!(listed["users"], serde_json::json!(["alice", "root"]));
 }
 
-with_prerequisites!(needs_etcdctl, except_quepaxa: [etcdctl_manages_the_users_of_every_api]);
+with_prerequisites!(needs_etcdctl, raft: [etcdctl_manages_the_users_of_every_api]);
 
 async fn a_certificate_with_only_a_common_name_names_a_user_on_the_port_of_etcd(engine: &'static str) {
     let mut cluster = crate::certificates::with_certificates(engine, 1);
@@ -72,5 +72,5 @@ async fn a_certificate_with_only_a_common_name_names_a_user_on_the_port_of_etcd(
 
 with_prerequisites!(
     needs_fetched_etcd_and_openssl,
-    except_quepaxa: [a_certificate_with_only_a_common_name_names_a_user_on_the_port_of_etcd]
+    paxos: [a_certificate_with_only_a_common_name_names_a_user_on_the_port_of_etcd],
 );

@@ -159,13 +159,13 @@ async fn an_idle_watch_reports_its_progress_at_the_interval_of_the_flag(engine: 
     assert!(since.elapsed().as_secs() < 30);
 }
 
-with_each_engine!(
-    a_watch_resumes_after_the_leader_is_killed_and_ends_without_a_quorum,
-    an_idle_watch_reports_its_progress_at_the_interval_of_the_flag,
-    a_watch_on_a_follower_has_exactly_the_later_http_writes_until_the_node_stops;
-    except_quepaxa: [
-        a_large_revision_comes_in_fragments_and_progress_follows_it,
-        a_range_delete_that_is_larger_than_the_history_reaches_a_watch,
-        a_reader_that_takes_nothing_delays_no_other_and_loses_nothing,
+tests!(
+    each_engine: [
+        a_watch_resumes_after_the_leader_is_killed_and_ends_without_a_quorum,
+        an_idle_watch_reports_its_progress_at_the_interval_of_the_flag,
+        a_watch_on_a_follower_has_exactly_the_later_http_writes_until_the_node_stops,
     ],
+    raft: [a_range_delete_that_is_larger_than_the_history_reaches_a_watch],
+    paxos: [a_reader_that_takes_nothing_delays_no_other_and_loses_nothing],
+    quepaxa: [a_large_revision_comes_in_fragments_and_progress_follows_it],
 );

@@ -12,7 +12,7 @@ use simulator::world::{LinkFaults, SpanUs};
 use simulator::{Profile, Protocol, Violation, World, WorldConfig};
 
 scenarios! {
-    all { all_required_faults_occur_and_repaired_nodes_make_progress, a_majority_makes_progress_despite_a_faulty_node }
+    all { a_majority_makes_progress_despite_a_faulty_node }
 }
 
 const ONE: NodeId = NodeId(1);
@@ -128,5 +128,13 @@ fn a_majority_makes_progress_despite_a_faulty_node<P: Protocol>() {
             }
             assert_eq!(world.counts().elections, elections, "node {broken} has fault {how:?} and deposes leaders");
         }
+    }
+}
+
+mod long {
+    use super::*;
+
+    scenarios! {
+        long { all_required_faults_occur_and_repaired_nodes_make_progress }
     }
 }

@@ -12,8 +12,19 @@
 /// Makes a test of each scenario, in the modules `raft`, `multi_paxos` and `quepaxa`.
 ///
 /// A scenario belongs in `all`. Any other group must say why it leaves an engine out, and the reason must be a property
-/// of the protocol. The scenarios in `raft` and `multi_paxos` take no type parameter.
+/// of the protocol. The scenarios in `raft` and `multi_paxos` take no type parameter. The group `long` stands alone in a
+/// module of that name, and makes ignored tests for all engines.
 macro_rules! scenarios {
+    (long { $($long:ident),+ $(,)? }) => {
+        scenarios!(@long raft engine_raft::Raft, $($long)+);
+        scenarios!(@long multi_paxos engine_multipaxos::MultiPaxos, $($long)+);
+        scenarios!(@long quepaxa engine_quepaxa::QuePaxa, $($long)+);
+    };
+    (@long $module:ident $engine:ty, $($long:ident)+) => {
+        mod $module {
+            $(#[test] #[ignore = "make test-long runs it"] fn $long() { super::$long::<$engine>(); })+
+        }
+    };
     (
         $(all { $($all:ident),+ $(,)? })?
         $(except_quepaxa($shared_reason:literal) { $($shared:ident),+ $(,)? })*

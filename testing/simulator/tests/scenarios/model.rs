@@ -25,40 +25,11 @@ fn check_finds<P: Checkable>(invariant: Invariant, scope: Scope) {
     assert!(finding.path.iter().any(|step| step.contains("loses power")), "{report}");
 }
 
-#[test]
-fn raft_is_safe_with_two_campaigns_and_a_power_failure() {
-    check_complete::<Raft>(Scope { textbook: true, ..Scope::default() });
-}
-
-#[test]
-fn multi_paxos_is_safe_with_two_campaigns_and_a_power_failure() {
-    check_complete::<MultiPaxos>(Scope::default());
-}
-
-#[test]
-fn raft_is_safe_with_two_commands_of_two_leaders() {
-    check_complete::<Raft>(Scope { commands: 2, crashes: 0, slow_disks: 0, textbook: true, ..Scope::default() });
-}
-
 /// Early and optimistic appends multiply the states by about four, so these scopes are smaller.
 #[test]
 fn raft_is_safe_with_its_optimisations() {
     check_complete::<Raft>(Scope { crashes: 0, slow_disks: 0, ..Scope::default() });
     check_complete::<Raft>(Scope { campaigns: 1, ..Scope::default() });
-}
-
-#[test]
-fn multi_paxos_is_safe_with_two_commands_of_two_leaders() {
-    // Each value may arrive in a promise or be fetched, which makes 4.1 million states.
-    let large = Scope { max_states: 6_000_000, depth_first: true, ..Scope::default() };
-    check_complete::<MultiPaxos>(Scope { commands: 2, crashes: 0, slow_disks: 0, ..large });
-}
-
-#[test]
-fn both_engines_are_safe_with_heartbeats_and_rejections() {
-    let scope = Scope { campaigns: 1, all_messages: true, ..Scope::default() };
-    check_complete::<Raft>(scope.clone());
-    check_complete::<MultiPaxos>(scope);
 }
 
 #[test]
@@ -71,27 +42,6 @@ fn sending_votes_before_they_are_durable_allows_two_leaders() {
 fn losing_votes_in_a_power_failure_allows_two_leaders() {
     let scope = Scope { bug: Some(Bug::ForgetsHardState), commands: 0, slow_disks: 0, ..Scope::default() };
     check_finds::<Raft>(Invariant::ElectionSafety, scope);
-}
-
-#[test]
-fn sending_promises_before_they_are_durable_allows_two_chosen_values() {
-    let scope = Scope { bug: Some(Bug::SendsBeforeDurable), commands: 2, ..Scope::default() };
-    check_finds::<MultiPaxos>(Invariant::Agreement, scope);
-}
-
-#[test]
-fn losing_promises_in_a_power_failure_allows_two_chosen_values() {
-    let scope = Scope { bug: Some(Bug::ForgetsHardState), commands: 2, slow_disks: 0, ..Scope::default() };
-    check_finds::<MultiPaxos>(Invariant::Agreement, scope);
-}
-
-#[test]
-fn depth_first_and_breadth_first_reach_the_same_states() {
-    let scope = Scope { campaigns: 1, commands: 2, ..Scope::default() };
-    let breadth = search::<MultiPaxos>(scope.clone());
-    let depth = search::<MultiPaxos>(Scope { depth_first: true, ..scope });
-    assert!(breadth.is_complete && depth.is_complete, "{breadth}{depth}");
-    assert_eq!((breadth.states, breadth.steps), (depth.states, depth.steps));
 }
 
 #[test]
@@ -153,23 +103,6 @@ fn with_quorum_read() -> Scope {
 }
 
 #[test]
-fn quorum_reads_of_raft_are_linearizable() {
-    let report = search::<Raft>(with_quorum_read());
-    assert!(report.is_good() && report.is_complete, "{report}");
-    assert!(has_message(&report, "Fetched", "noop]"), "{:#?}", report.messages);
-    check_complete::<Raft>(Scope { campaigns: 2, commands: 0, ..with_quorum_read() });
-    check_complete::<Raft>(Scope { crashes: 1, commands: 0, ..with_quorum_read() });
-    check_complete::<Raft>(Scope { write_quorum: Some(1), commands: 0, ..with_quorum_read() });
-}
-
-#[test]
-fn quorum_reads_of_multi_paxos_are_linearizable() {
-    check_complete::<MultiPaxos>(Scope { crashes: 1, ..with_quorum_read() });
-    check_complete::<MultiPaxos>(Scope { campaigns: 2, ..with_quorum_read() });
-    check_complete::<MultiPaxos>(Scope { write_quorum: Some(1), ..with_quorum_read() });
-}
-
-#[test]
 fn a_read_without_a_quorum_misses_an_applied_entry() {
     let scope = Scope { bug: Some(Bug::ReadsLocally), ..with_quorum_read() };
     for report in [search::<Raft>(scope.clone()), search::<MultiPaxos>(scope)] {
@@ -182,8 +115,6 @@ scenarios! {
         a_change_of_voters_is_safe,
         a_change_of_learners_and_then_of_voters_is_safe,
         a_snapshot_is_safe_with_one_leader,
-        a_snapshot_is_safe_with_a_power_failure,
-        a_snapshot_is_safe_with_two_leaders,
         removing_the_entries_above_a_snapshot_loses_an_applied_entry,
     }
     multi_paxos("Only Multi-Paxos has slots between a change and its effect.") {
@@ -247,16 +178,6 @@ fn quepaxa_is_safe_with_a_command_and_a_power_failure() {
 }
 
 #[test]
-fn quepaxa_is_safe_when_a_campaign_races_with_a_command() {
-    check_bounded::<QuePaxa>(1_000_000, Scope { campaigns: 1, ..after_first_election() });
-}
-
-#[test]
-fn quepaxa_is_safe_when_a_campaign_races_with_a_command_and_a_power_failure() {
-    check_bounded::<QuePaxa>(1_000_000, Scope { campaigns: 1, crashes: 1, slow_disks: 1, ..after_first_election() });
-}
-
-#[test]
 fn quorum_reads_of_quepaxa_are_linearizable() {
     let scope = Scope { quorum_read: true, ..after_first_election() };
     check_complete::<QuePaxa>(scope.clone());
@@ -288,24 +209,8 @@ fn a_read_that_drives_a_stalled_slot_is_linearizable() {
 }
 
 #[test]
-fn hedging_is_safe_with_three_nodes() {
-    check_bounded::<QuePaxa>(600_000, with_hedge(3));
-}
-
-#[test]
-fn hedging_is_safe_with_a_snapshot_and_a_power_failure() {
-    check_bounded::<QuePaxa>(600_000, Scope { snapshots: 1, crashes: 1, ..with_hedge(2) });
-}
-
-#[test]
 fn without_the_duplicate_filter_a_hedged_command_is_applied_twice() {
     check_bug::<QuePaxa>(Bug::AppliesCopies, Invariant::AppliedOnce, with_hedge(2), "hedging delay");
-}
-
-#[test]
-fn a_snapshot_without_the_duplicate_filter_lets_a_hedged_command_apply_twice() {
-    let scope = Scope { snapshots: 1, ..with_hedge(2) };
-    check_bug::<QuePaxa>(Bug::SnapshotLacksDuplicateFilter, Invariant::AppliedOnce, scope, "installs the snapshot");
 }
 
 /// Any node takes one snapshot, and the others may install it.
@@ -366,22 +271,6 @@ fn a_slot_is_safe_with_requests_in_any_order() {
 }
 
 #[test]
-fn a_slot_is_safe_without_a_leader() {
-    check_slot_complete(one_slot(11, SlotScope { no_leader: true, ..SlotScope::default() }));
-}
-
-#[test]
-fn a_slot_is_safe_with_a_delayed_response() {
-    check_slot_complete(one_slot(6, SlotScope { delayed: 1, ..SlotScope::default() }));
-}
-
-#[test]
-fn a_slot_is_safe_with_restarts() {
-    check_slot_complete(one_slot(7, SlotScope { restarts: 1, ..SlotScope::default() }));
-    check_slot_complete(Scope { crashes: 1, ..one_slot(7, SlotScope::default()) });
-}
-
-#[test]
 fn a_response_before_its_sync_allows_two_decided_values() {
     let scope = Scope { crashes: 1, ..one_slot(6, SlotScope::default()) };
     check_slot_finds(Bug::SendsBeforeDurable, scope, "loses power");
@@ -396,4 +285,142 @@ fn reusing_the_highest_priority_after_a_restart_allows_two_decided_values() {
 #[test]
 fn two_leaders_of_one_slot_allow_two_decided_values() {
     check_slot_finds(Bug::TwoLeaders, one_slot(4, SlotScope::default()), "(H, value 2/1)");
+}
+
+mod long {
+    use super::*;
+
+    scenarios! {
+        long { a_snapshot_is_safe_with_a_power_failure, a_snapshot_is_safe_with_two_leaders }
+    }
+
+    #[test]
+    #[ignore = "make test-long runs it"]
+    fn raft_is_safe_with_two_campaigns_and_a_power_failure() {
+        check_complete::<Raft>(Scope { textbook: true, ..Scope::default() });
+    }
+
+    #[test]
+    #[ignore = "make test-long runs it"]
+    fn multi_paxos_is_safe_with_two_campaigns_and_a_power_failure() {
+        check_complete::<MultiPaxos>(Scope::default());
+    }
+
+    #[test]
+    #[ignore = "make test-long runs it"]
+    fn raft_is_safe_with_two_commands_of_two_leaders() {
+        check_complete::<Raft>(Scope { commands: 2, crashes: 0, slow_disks: 0, textbook: true, ..Scope::default() });
+    }
+
+    #[test]
+    #[ignore = "make test-long runs it"]
+    fn multi_paxos_is_safe_with_two_commands_of_two_leaders() {
+        // Each value may arrive in a promise or be fetched, which makes 4.1 million states.
+        let large = Scope { max_states: 6_000_000, depth_first: true, ..Scope::default() };
+        check_complete::<MultiPaxos>(Scope { commands: 2, crashes: 0, slow_disks: 0, ..large });
+    }
+
+    #[test]
+    #[ignore = "make test-long runs it"]
+    fn both_engines_are_safe_with_heartbeats_and_rejections() {
+        let scope = Scope { campaigns: 1, all_messages: true, ..Scope::default() };
+        check_complete::<Raft>(scope.clone());
+        check_complete::<MultiPaxos>(scope);
+    }
+
+    #[test]
+    #[ignore = "make test-long runs it"]
+    fn sending_promises_before_they_are_durable_allows_two_chosen_values() {
+        let scope = Scope { bug: Some(Bug::SendsBeforeDurable), commands: 2, ..Scope::default() };
+        check_finds::<MultiPaxos>(Invariant::Agreement, scope);
+    }
+
+    #[test]
+    #[ignore = "make test-long runs it"]
+    fn losing_promises_in_a_power_failure_allows_two_chosen_values() {
+        let scope = Scope { bug: Some(Bug::ForgetsHardState), commands: 2, slow_disks: 0, ..Scope::default() };
+        check_finds::<MultiPaxos>(Invariant::Agreement, scope);
+    }
+
+    #[test]
+    #[ignore = "make test-long runs it"]
+    fn depth_first_and_breadth_first_reach_the_same_states() {
+        let scope = Scope { campaigns: 1, commands: 2, ..Scope::default() };
+        let breadth = search::<MultiPaxos>(scope.clone());
+        let depth = search::<MultiPaxos>(Scope { depth_first: true, ..scope });
+        assert!(breadth.is_complete && depth.is_complete, "{breadth}{depth}");
+        assert_eq!((breadth.states, breadth.steps), (depth.states, depth.steps));
+    }
+
+    #[test]
+    #[ignore = "make test-long runs it"]
+    fn quorum_reads_of_raft_are_linearizable() {
+        let report = search::<Raft>(with_quorum_read());
+        assert!(report.is_good() && report.is_complete, "{report}");
+        assert!(has_message(&report, "Fetched", "noop]"), "{:#?}", report.messages);
+        check_complete::<Raft>(Scope { campaigns: 2, commands: 0, ..with_quorum_read() });
+        check_complete::<Raft>(Scope { crashes: 1, commands: 0, ..with_quorum_read() });
+        check_complete::<Raft>(Scope { write_quorum: Some(1), commands: 0, ..with_quorum_read() });
+    }
+
+    #[test]
+    #[ignore = "make test-long runs it"]
+    fn quorum_reads_of_multi_paxos_are_linearizable() {
+        check_complete::<MultiPaxos>(Scope { crashes: 1, ..with_quorum_read() });
+        check_complete::<MultiPaxos>(Scope { campaigns: 2, ..with_quorum_read() });
+        check_complete::<MultiPaxos>(Scope { write_quorum: Some(1), ..with_quorum_read() });
+    }
+
+    #[test]
+    #[ignore = "make test-long runs it"]
+    fn quepaxa_is_safe_when_a_campaign_races_with_a_command() {
+        check_bounded::<QuePaxa>(1_000_000, Scope { campaigns: 1, ..after_first_election() });
+    }
+
+    #[test]
+    #[ignore = "make test-long runs it"]
+    fn quepaxa_is_safe_when_a_campaign_races_with_a_command_and_a_power_failure() {
+        check_bounded::<QuePaxa>(
+            1_000_000,
+            Scope { campaigns: 1, crashes: 1, slow_disks: 1, ..after_first_election() },
+        );
+    }
+
+    #[test]
+    #[ignore = "make test-long runs it"]
+    fn hedging_is_safe_with_three_nodes() {
+        check_bounded::<QuePaxa>(600_000, with_hedge(3));
+    }
+
+    #[test]
+    #[ignore = "make test-long runs it"]
+    fn hedging_is_safe_with_a_snapshot_and_a_power_failure() {
+        check_bounded::<QuePaxa>(600_000, Scope { snapshots: 1, crashes: 1, ..with_hedge(2) });
+    }
+
+    #[test]
+    #[ignore = "make test-long runs it"]
+    fn a_snapshot_without_the_duplicate_filter_lets_a_hedged_command_apply_twice() {
+        let scope = Scope { snapshots: 1, ..with_hedge(2) };
+        check_bug::<QuePaxa>(Bug::SnapshotLacksDuplicateFilter, Invariant::AppliedOnce, scope, "installs the snapshot");
+    }
+
+    #[test]
+    #[ignore = "make test-long runs it"]
+    fn a_slot_is_safe_without_a_leader() {
+        check_slot_complete(one_slot(11, SlotScope { no_leader: true, ..SlotScope::default() }));
+    }
+
+    #[test]
+    #[ignore = "make test-long runs it"]
+    fn a_slot_is_safe_with_a_delayed_response() {
+        check_slot_complete(one_slot(6, SlotScope { delayed: 1, ..SlotScope::default() }));
+    }
+
+    #[test]
+    #[ignore = "make test-long runs it"]
+    fn a_slot_is_safe_with_restarts() {
+        check_slot_complete(one_slot(7, SlotScope { restarts: 1, ..SlotScope::default() }));
+        check_slot_complete(Scope { crashes: 1, ..one_slot(7, SlotScope::default()) });
+    }
 }

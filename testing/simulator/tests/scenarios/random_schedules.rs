@@ -120,40 +120,6 @@ fn check_availability_is_in_force(reports: &[Report]) {
     assert!(all.without_election_quorum > 0 && all.frozen > 0 && all.latency_windows > 0, "{all:?}");
 }
 
-#[test]
-fn raft_passes_all_seeds() {
-    check_all_seeds::<Raft>();
-}
-
-#[test]
-fn multi_paxos_passes_all_seeds() {
-    check_all_seeds::<MultiPaxos>();
-}
-
-#[test]
-fn quepaxa_passes_all_seeds() {
-    let reports = run_all::<QuePaxa>(160);
-    let runs = reports.len() as u64;
-    let mut counts = Counts::default();
-    reports.iter().for_each(|report| counts.add(&report.counts));
-    println!("{runs} runs: {counts:?}");
-    let enough = [
-        (counts.hedges_won, runs, "slots that did not decide a leader's value"),
-        (counts.hedged_copies, runs, "skipped copies of commands"),
-        (counts.lossy_crashes, runs / 4, "crashes that lose a write"),
-        (counts.snapshots_installed, runs / 8, "installed snapshots"),
-        (counts.members_changed, runs, "membership changes"),
-        (counts.transfers_done, runs / 2, "leader transfers"),
-        (counts.quorum_reads, runs, "quorum reads"),
-        (counts.sessions_expired, runs / 4, "expired sessions"),
-        (reports.iter().map(|report| report.operations.done).sum(), 200 * runs, "completed operations"),
-    ];
-    for (count, least, what) in enough {
-        assert!(count > least, "too few {what}: {count} in {runs} runs");
-    }
-    assert!(reports.iter().all(|report| !report.was_searched), "the order of the log is no witness");
-}
-
 /// A follower hedges while the leader's 1 MiB is on a link of 10 Mbit/s. Sending the value again in each step of the slow
 /// path would stop all writes for more than 20 election timeouts.
 #[test]
@@ -221,17 +187,6 @@ fn a_required_fault_that_needs_a_working_quorum_occurs_after_the_repair() {
     check_quepaxa_seeds(&[624_273, 627_897]);
 }
 
-#[test]
-fn switches_of_the_engine_pass_all_seeds() {
-    let reports = run_all::<Switching>(500);
-    for profile in rotating_profiles() {
-        let runs = reports.iter().filter(|report| report.case.profile == *profile);
-        // Not every run: a switch is rejected while the members change, which in some runs is all the time.
-        let (with, without): (Vec<_>, Vec<_>) = runs.partition(|report| report.counts.stop_signs > 0);
-        assert!(with.len() > without.len(), "{profile}: {} runs with a switch, {} without", with.len(), without.len());
-    }
-}
-
 /// Runs a seed of every profile twice, and compares all events.
 fn replays<P: Protocol>() {
     for (seed, profile) in (1..).zip(Profile::value_variants().iter().copied()) {
@@ -268,6 +223,64 @@ fn both_engines_get_the_same_faults() {
             let most = planned.iter().filter(|planned| planned.fault.kind() == kind).count() as u64;
             assert!(raft.counts.of(kind) <= most, "{case}: {kind} under Raft");
             assert!(paxos.counts.of(kind) <= most, "{case}: {kind} under Multi-Paxos");
+        }
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "make test-long runs it"]
+    fn raft_passes_all_seeds() {
+        check_all_seeds::<Raft>();
+    }
+
+    #[test]
+    #[ignore = "make test-long runs it"]
+    fn multi_paxos_passes_all_seeds() {
+        check_all_seeds::<MultiPaxos>();
+    }
+
+    #[test]
+    #[ignore = "make test-long runs it"]
+    fn quepaxa_passes_all_seeds() {
+        let reports = run_all::<QuePaxa>(160);
+        let runs = reports.len() as u64;
+        let mut counts = Counts::default();
+        reports.iter().for_each(|report| counts.add(&report.counts));
+        println!("{runs} runs: {counts:?}");
+        let enough = [
+            (counts.hedges_won, runs, "slots that did not decide a leader's value"),
+            (counts.hedged_copies, runs, "skipped copies of commands"),
+            (counts.lossy_crashes, runs / 4, "crashes that lose a write"),
+            (counts.snapshots_installed, runs / 8, "installed snapshots"),
+            (counts.members_changed, runs, "membership changes"),
+            (counts.transfers_done, runs / 2, "leader transfers"),
+            (counts.quorum_reads, runs, "quorum reads"),
+            (counts.sessions_expired, runs / 4, "expired sessions"),
+            (reports.iter().map(|report| report.operations.done).sum(), 200 * runs, "completed operations"),
+        ];
+        for (count, least, what) in enough {
+            assert!(count > least, "too few {what}: {count} in {runs} runs");
+        }
+        assert!(reports.iter().all(|report| !report.was_searched), "the order of the log is no witness");
+    }
+
+    #[test]
+    #[ignore = "make test-long runs it"]
+    fn switches_of_the_engine_pass_all_seeds() {
+        let reports = run_all::<Switching>(500);
+        for profile in rotating_profiles() {
+            let runs = reports.iter().filter(|report| report.case.profile == *profile);
+            // Not every run: a switch is rejected while the members change, which in some runs is all the time.
+            let (with, without): (Vec<_>, Vec<_>) = runs.partition(|report| report.counts.stop_signs > 0);
+            assert!(
+                with.len() > without.len(),
+                "{profile}: {} runs with a switch, {} without",
+                with.len(),
+                without.len()
+            );
         }
     }
 }

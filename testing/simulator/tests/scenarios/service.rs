@@ -5,17 +5,6 @@ use simulator::{Case, Profile, Protocol, run_case};
 
 use crate::random_schedules::seeds_or;
 
-scenarios! {
-    all { the_service_profile_passes_all_seeds }
-}
-
-mod switch {
-    #[test]
-    fn the_service_profile_passes_all_seeds() {
-        super::the_service_profile_passes_all_seeds::<simulator::Switching>();
-    }
-}
-
 fn the_service_profile_passes_all_seeds<P: Protocol>() {
     let (mut counts, mut runs) = (Counts::default(), 0);
     for seed in seeds_or(1..41) {
@@ -47,4 +36,13 @@ fn the_service_profile_passes_all_seeds<P: Protocol>() {
     for (count, minimum, what) in minimums {
         assert!(count > minimum, "too few {what}: {count} in {runs} runs");
     }
+}
+
+mod long {
+    use super::*;
+
+    scenarios! {
+        long { the_service_profile_passes_all_seeds }
+    }
+    scenarios!(@long switch simulator::Switching, the_service_profile_passes_all_seeds);
 }
