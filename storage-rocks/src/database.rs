@@ -71,6 +71,7 @@ impl Database {
         (sync, memory_bytes): (bool, usize),
         expected: u64,
     ) -> Result<Database, StorageError> {
+        crate::full_sync::warn_unless_durable();
         let archive = Archive::open(path)?;
         let db = DB::open_cf_descriptors(&settings::log_open(), path, settings::log_families(memory_bytes))
             .map_err(|source| open_error(path, "open the log", source))?;

@@ -131,8 +131,10 @@ pub(crate) struct FileSystem {
 pub(crate) fn file_system(directory: &Path) -> Result<FileSystem, StorageError> {
     let disk = File::open(directory).and_then(|directory| Ok(fstatvfs(&directory)?));
     let disk = disk.map_err(StorageError::io("measure the free space in", directory))?;
-    let available_bytes = disk.blocks_available().saturating_mul(disk.fragment_size());
-    let used_bytes = disk.blocks().saturating_sub(disk.blocks_free()).saturating_mul(disk.fragment_size());
+    #[allow(clippy::useless_conversion, reason = "macOS counts blocks in 32 bits")]
+    let bytes_of = |blocks| u64::from(blocks).saturating_mul(disk.fragment_size());
+    let available_bytes = bytes_of(disk.blocks_available());
+    let used_bytes = bytes_of(disk.blocks().saturating_sub(disk.blocks_free()));
     Ok(FileSystem { size_bytes: used_bytes.saturating_add(available_bytes), available_bytes })
 }
 

@@ -56,6 +56,7 @@ mod disk_failure;
 mod error;
 mod file_sizes;
 mod files;
+mod full_sync;
 mod generations;
 mod identity;
 mod inspect;

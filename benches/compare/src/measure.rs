@@ -13,6 +13,7 @@ mod closed_loop;
 mod cluster;
 mod command_line;
 mod event;
+mod faulty_disk;
 mod generator;
 mod kubernetes;
 mod leader_cpu;

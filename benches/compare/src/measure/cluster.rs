@@ -9,10 +9,9 @@ use compare::BoxError;
 use futures_util::future::try_join_all;
 use kv_relay::{Change, Faults, LinkName, Relay, RelayConfig, RouteConfig};
 use local_cluster::loopback;
-use power_loss::Disk;
 use scenario::Link;
-use tempfile::TempDir;
 
+use super::faulty_disk::FaultyDisk;
 use crate::hosts::{Host, Hosts, Request, Signal};
 use crate::plan::{Case, Subject};
 use crate::programs::Programs;
@@ -37,7 +36,7 @@ pub(super) struct Cluster<'a> {
     pub nodes: BTreeMap<u64, NodeProcess<'a>>,
     pub relay: Option<Relay>,
     /// The disks that are to slow down or to hang, by the id of their node.
-    pub disks: BTreeMap<u64, (Disk, TempDir)>,
+    pub disks: BTreeMap<u64, FaultyDisk>,
     /// The id of the leader when the case began.
     pub leader: u64,
     /// Whether the store has received the case's `aged_puts`.
@@ -96,8 +95,7 @@ impl<'a> Cluster<'a> {
         // Unless the case sets its leader, any id may get the number of the node with the faulty disk.
         let is_faulty = |id: &u64| case.needs_disks() && (case.leader.is_none() || case.has_faulty_disk(*id));
         for id in (1..=case.nodes).filter(is_faulty) {
-            let directory = TempDir::with_prefix_in("disk-", self.setup.out)?;
-            self.disks.insert(id, (Disk::new(directory.path())?, directory));
+            self.disks.insert(id, FaultyDisk::new_in(self.setup.out)?);
         }
         for id in 1..=case.nodes {
             self.start_node(id).await?;
@@ -201,13 +199,7 @@ impl<'a> Cluster<'a> {
 
     /// Delays each sync of a node. With `None` they hang.
     pub(super) fn delay_disk(&self, id: u64, delay_ms: Option<u64>) -> Result<(), BoxError> {
-        let (disk, _) = self.disks.get(&id).ok_or("the node has an ordinary disk")?;
-        match delay_ms {
-            None => disk.hang_syncs()?,
-            Some(0) => disk.end_sync_delay()?,
-            Some(ms) => disk.delay_syncs(Duration::from_millis(ms))?,
-        }
-        Ok(())
+        self.disks.get(&id).ok_or("the node has an ordinary disk")?.delay(delay_ms)
     }
 
     /// Ends the faults of links and disks, so that the load generator can read its keys a last time.

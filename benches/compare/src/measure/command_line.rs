@@ -2,7 +2,6 @@
 
 use compare::BoxError;
 use kv_relay::LinkName;
-use power_loss::library_beside;
 
 use super::cluster::{Cluster, NodeProcess, Setup};
 use crate::hosts::Start;
@@ -30,10 +29,10 @@ impl Cluster<'_> {
         let mut arguments = if subject.is_etcd() { self.etcd_flags(id) } else { self.service_flags(id) };
         arguments.extend(setting_flags(programs, subject, case, id));
         let mut environment = Vec::new();
-        if let Some((disk, _)) = self.disks.get(&id) {
-            arguments.push(format!("--data-dir={}", disk.root().join("data").display()));
-            let variables = disk.environment(&library_beside(&std::env::current_exe()?)?);
-            environment.extend(variables.map(|(name, value)| (name.to_owned(), value.display().to_string())));
+        if let Some(disk) = self.disks.get(&id) {
+            let (flag, variables) = disk.node_settings()?;
+            arguments.push(flag);
+            environment.extend(variables);
         }
         let program = self.nodes[&id].host.programs[programs.path_of(subject)].clone();
         Ok(Start { process: self.process_of(id), program, arguments, environment, is_interactive: false })
