@@ -17,12 +17,9 @@ pub(crate) struct Mutant {
     pub(crate) bug: String,
     /// The test that finds it, for each engine that can have it.
     pub(crate) found_by: BTreeMap<Engine, FoundBy>,
-    /// The engines whose client history is not linearizable within [`CLIENT_SEEDS_MAX`](crate::runner::CLIENT_SEEDS_MAX) seeds.
+    /// The engines whose client history is not linearizable within the seeds of a search.
     #[serde(default)]
     pub(crate) seen_by_clients: Vec<Engine>,
-    /// Whether `make test-long` always includes it.
-    #[serde(default)]
-    pub(crate) sample: bool,
     pub(crate) edits: Vec<Edit>,
 }
 
@@ -59,6 +56,8 @@ impl fmt::Display for Engine {
 pub(crate) enum FoundBy {
     /// Random schedules, from seed 1 on.
     Seeds,
+    /// Random schedules of the profile `service`, which a bare seed never selects.
+    ServiceSeeds,
     /// A test of `testing/simulator/tests/scenarios`, for bugs that random schedules rarely trigger, or of `kv-core` or
     /// `engine-quepaxa`.
     Scenario(String),
@@ -66,7 +65,11 @@ pub(crate) enum FoundBy {
 
 impl From<String> for FoundBy {
     fn from(text: String) -> FoundBy {
-        if text == "seeds" { FoundBy::Seeds } else { FoundBy::Scenario(text) }
+        match text.as_str() {
+            "seeds" => FoundBy::Seeds,
+            "service-seeds" => FoundBy::ServiceSeeds,
+            _ => FoundBy::Scenario(text),
+        }
     }
 }
 

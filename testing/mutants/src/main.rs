@@ -2,13 +2,13 @@
 //! must then fail.
 //!
 //! ```text
-//!   catalogue/*.toml ──▶ target/mutants/source ──▶ one build ──▶ MUTANT=name simulator, seed 1, 2, 3, … ──▶ what broke
+//!   catalogue/*.toml ──▶ target/mutants/source ──▶ one build ──▶ MUTANT=name simulator, the stored seed ──▶ what broke
 //!                        (all mutants, inactive)                 MUTANT=name scenarios a_late_vote_…
 //! ```
 
 mod catalogue;
 mod runner;
-mod selection;
+mod seeds;
 mod source;
 mod table;
 
@@ -20,6 +20,7 @@ use clap::Parser;
 
 use catalogue::Mutant;
 use runner::{Programs, Search};
+use seeds::Seeds;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
@@ -28,9 +29,9 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>
 struct Arguments {
     /// Names of mutants [default: all]
     names: Vec<String>,
-    /// A fixed sample, and the mutants of files that differ from the upstream branch or the parent commit
-    #[arg(long, conflicts_with = "names")]
-    sample: bool,
+    /// Store the seeds that have found the mutants in seeds.toml
+    #[arg(long)]
+    update_seeds: bool,
     /// Also print the results as a Markdown table
     #[arg(long)]
     table: bool,
@@ -53,7 +54,9 @@ fn run(arguments: &Arguments) -> Result<ExitCode> {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let metadata = MetadataCommand::new().manifest_path(here.join("Cargo.toml")).no_deps().exec()?;
     let mutants = catalogue::read(&here.join("catalogue"))?;
-    let selected = select(arguments, &mutants, metadata.workspace_root.as_std_path())?;
+    let selected = select(arguments, &mutants)?;
+    let seeds_file = here.join("seeds.toml");
+    let mut seeds = Seeds::read(&seeds_file)?;
 
     let target = metadata.target_directory.as_std_path();
     let copy = target.join("mutants/source");
@@ -64,8 +67,16 @@ fn run(arguments: &Arguments) -> Result<ExitCode> {
     }
     let searches: Vec<Search<'_>> = selected.into_iter().flat_map(runner::searches).collect();
     let programs = Programs::build(&copy, target, &searches)?;
-    let outcomes = runner::run_all(&programs, &searches);
+    let outcomes = runner::run_all(&programs, &searches, &seeds);
 
+    let new_seeds = seeds.update(&mutants, &outcomes);
+    if arguments.update_seeds {
+        seeds.write(&seeds_file)?;
+    } else if new_seeds > 0 {
+        println!(
+            "{new_seeds} of the stored seeds missed; to save these searches, run: make mutants FLAGS=--update-seeds"
+        );
+    }
     if arguments.table {
         println!("\n{}", table::table(&outcomes));
     }
@@ -88,19 +99,11 @@ fn run(arguments: &Arguments) -> Result<ExitCode> {
     Ok(ExitCode::FAILURE)
 }
 
-fn select<'a>(arguments: &Arguments, mutants: &'a [Mutant], root: &Path) -> Result<Vec<&'a Mutant>> {
+fn select<'a>(arguments: &Arguments, mutants: &'a [Mutant]) -> Result<Vec<&'a Mutant>> {
     if let Some(unknown) = arguments.names.iter().find(|name| mutants.iter().all(|mutant| mutant.name != **name)) {
         return Err(format!("no mutant is named {unknown}; testing/mutants/catalogue lists them").into());
     }
-    let changed = if arguments.sample { selection::changed_files(root) } else { Default::default() };
-    let is_selected = |mutant: &&Mutant| {
-        let is_touched = || mutant.edits.iter().any(|edit| changed.contains(&edit.file));
-        if arguments.sample {
-            mutant.sample || is_touched()
-        } else {
-            arguments.names.is_empty() || arguments.names.contains(&mutant.name)
-        }
-    };
+    let is_selected = |mutant: &&Mutant| arguments.names.is_empty() || arguments.names.contains(&mutant.name);
     Ok(mutants.iter().filter(is_selected).collect())
 }
 

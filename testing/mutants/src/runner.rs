@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io::BufReader;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::sync::Mutex;
@@ -13,11 +14,24 @@ use cargo_metadata::diagnostic::DiagnosticLevel;
 
 use crate::Result;
 use crate::catalogue::{Engine, FoundBy, Mutant};
+use crate::seeds::Seeds;
 
 /// The number of seeds within which random schedules must find a mutant.
 const SEEDS_MAX: u64 = 1000;
-/// The number of seeds within which a mutant with `seen_by_clients` must break linearizability.
-pub(crate) const CLIENT_SEEDS_MAX: u64 = SEEDS_MAX;
+/// The same for the profile `service`. The long tests run this many of its seeds.
+const SERVICE_SEEDS_MAX: u64 = 40;
+
+/// Changes to the profile `dev`. With stored seeds, the copy runs for less time than it compiles.
+const PACKAGE_SETTINGS: [&str; 8] = [
+    "simulator.opt-level='s'",
+    "simulator.codegen-units=1",
+    "kv-api.opt-level='s'",
+    "kv-machine.opt-level='s'",
+    "quorate-engine-core.opt-level='s'",
+    "quorate-replica.opt-level='s'",
+    "kv-core.opt-level=0",
+    "quorate-transport-quic.opt-level=0",
+];
 
 /// The simulator and its scenarios, with all mutants.
 pub(crate) struct Programs {
@@ -27,7 +41,7 @@ pub(crate) struct Programs {
     core_tests: Option<PathBuf>,
     /// The tests of `engine-quepaxa`, if a search needs them.
     quepaxa_tests: Option<PathBuf>,
-    /// The scenarios that have passed without a mutant. Several mutants share a scenario.
+    /// The commands that have passed without a mutant. Several mutants share a seed or a scenario.
     passed: Mutex<BTreeSet<String>>,
 }
 
@@ -41,6 +55,7 @@ pub(crate) struct Search<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum By<'a> {
     Seeds,
+    ServiceSeeds,
     Scenario(&'a str),
     /// Random schedules, checked only by the clients' history.
     Clients,
@@ -48,7 +63,7 @@ pub(crate) enum By<'a> {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Found {
-    /// The first seed that fails.
+    /// The stored seed if it fails, and otherwise the first seed that fails.
     Seed {
         seed: u64,
         broken: String,
@@ -76,6 +91,7 @@ impl fmt::Display for Found {
 pub(crate) fn searches(mutant: &Mutant) -> impl Iterator<Item = Search<'_>> {
     let found = mutant.found_by.iter().map(|(engine, by)| match by {
         FoundBy::Seeds => (*engine, By::Seeds),
+        FoundBy::ServiceSeeds => (*engine, By::ServiceSeeds),
         FoundBy::Scenario(name) => (*engine, By::Scenario(name)),
     });
     let seen = mutant.seen_by_clients.iter().map(|engine| (*engine, By::Clients));
@@ -97,56 +113,51 @@ impl Programs {
     }
 
     /// Runs until something fails. Returns `None` if nothing does: the mutant is not found.
-    pub(crate) fn run(&self, search: &Search<'_>) -> Result<Option<Found>> {
-        let (mutant, engine) = (&search.mutant.name, search.engine);
-        let seeds_max = match search.by {
-            By::Scenario(name) => return self.play(mutant, engine, name),
-            By::Seeds => SEEDS_MAX,
-            By::Clients => CLIENT_SEEDS_MAX,
+    fn run(&self, search: &Search<'_>, stored_seed: Option<u64>) -> Result<Option<Found>> {
+        let all = match search.by {
+            By::Scenario(name) => return self.play(&search.mutant.name, search.engine, name),
+            By::Seeds | By::Clients => 1..=SEEDS_MAX,
+            By::ServiceSeeds => 1..=SERVICE_SEEDS_MAX,
         };
-        let clients_alone = search.by == By::Clients;
-        let Some((seed, broken)) = self.first_failure(Some(mutant), engine, (1, seeds_max), clients_alone)? else {
-            return Ok(None);
-        };
-        // A seed that also fails without the mutant proves nothing.
-        if let Some((_, broken)) = self.first_failure(None, engine, (seed, seed), clients_alone)? {
-            return Err(format!("seed {seed} breaks {engine} without any mutant: {broken}").into());
+        let stored = stored_seed.filter(|seed| all.contains(seed)).map(|seed| seed..=seed);
+        for seeds in stored.into_iter().chain([all]) {
+            if let Some((seed, broken)) = first_failure(self.simulator(search, seeds)?, &search.mutant.name)? {
+                self.check_without_mutant(self.simulator(search, seed..=seed)?)?;
+                return Ok(Some(Found::Seed { seed, broken }));
+            }
         }
-        Ok(Some(Found::Seed { seed, broken }))
+        Ok(None)
     }
 
-    /// Returns the first of these seeds that fails, and the message.
-    fn first_failure(
-        &self,
-        mutant: Option<&str>,
-        engine: Engine,
-        (first, last): (u64, u64),
-        clients_alone: bool,
-    ) -> Result<Option<(u64, String)>> {
+    /// Checks that a seed or a scenario passes without a mutant. Its failure would otherwise prove nothing.
+    fn check_without_mutant(&self, mut command: Command) -> Result<()> {
+        let key = format!("{:?}", command.env_remove("MUTANT"));
+        if !self.passed.lock().is_ok_and(|passed| passed.contains(&key)) {
+            if !command.output()?.status.success() {
+                return Err(format!("{key} fails without any mutant; correct it first").into());
+            }
+            self.passed.lock().map_err(|_| "another search has panicked")?.insert(key);
+        }
+        Ok(())
+    }
+
+    /// Returns the command that runs these seeds until one fails.
+    fn simulator(&self, search: &Search<'_>, seeds: RangeInclusive<u64>) -> Result<Command> {
         let mut simulator = Command::new(&self.simulator);
-        let engine = match engine {
+        let engine = match search.engine {
             Engine::Raft => "raft",
             Engine::Paxos => "paxos",
             Engine::Quepaxa => "quepaxa",
             Engine::Switch => "switch",
-            Engine::Core | Engine::QuepaxaRules => {
+            engine @ (Engine::Core | Engine::QuepaxaRules) => {
                 return Err(format!("the simulator has no seeds for {engine}; name a test in `found_by`").into());
             }
         };
-        simulator.args(["first-failure", "--engine", engine]).arg(format!("--seeds={first}..{}", last + 1));
-        if clients_alone {
-            simulator.arg("--clients-alone");
-        }
-        let output = run(&mut simulator, mutant)?;
-        let stdout = String::from_utf8_lossy(&output.stdout);
-        if stdout.is_empty() && output.status.success() {
-            return Ok(None);
-        }
-        let first_line = stdout.lines().next().unwrap_or_default();
-        match first_line.split_once(": ").and_then(|(seed, what)| Some((seed.parse().ok()?, what.to_owned()))) {
-            Some(failure) => Ok(Some(failure)),
-            None => Err(format!("{simulator:?} says: {stdout}{}", String::from_utf8_lossy(&output.stderr)).into()),
-        }
+        simulator.args(["first-failure", "--engine", engine]);
+        simulator.arg(format!("--seeds={}..{}", seeds.start(), seeds.end() + 1));
+        simulator.args((search.by == By::Clients).then_some("--clients-alone"));
+        simulator.args((search.by == By::ServiceSeeds).then_some("--profile=service"));
+        Ok(simulator)
     }
 
     /// Runs a scenario, which must pass without the mutant.
@@ -162,8 +173,8 @@ impl Programs {
             Engine::Core => (self.core_tests.as_ref().ok_or("cargo has not built the tests of kv-core")?, "tests::"),
         };
         let mut scenarios = Command::new(program);
-        scenarios.arg(format!("{prefix}{name}"));
-        let output = run(&mut scenarios, Some(mutant))?;
+        scenarios.arg("--include-ignored").arg(format!("{prefix}{name}"));
+        let output = run(&mut scenarios, mutant)?;
         let stdout = String::from_utf8_lossy(&output.stdout);
         if !stdout.contains("running 1 test\n") {
             let what = format!("mutant {mutant}: no single scenario is named {prefix}{name}; correct `found_by`");
@@ -172,13 +183,7 @@ impl Programs {
         if output.status.success() {
             return Ok(None);
         }
-        let key = format!("{prefix}{name}");
-        if !self.passed.lock().is_ok_and(|passed| passed.contains(&key)) {
-            if !run(&mut scenarios, None)?.status.success() {
-                return Err(format!("{key} fails without any mutant; correct it first").into());
-            }
-            self.passed.lock().map_err(|_| "another search has panicked")?.insert(key);
-        }
+        self.check_without_mutant(scenarios)?;
         Ok(Some(Found::Scenario(name.to_owned())))
     }
 }
@@ -200,8 +205,9 @@ fn build_tests(copy: &Path, target: &Path, tests: &[&str]) -> Result<BTreeMap<St
     }
     let mut build = cargo
         // With fewer packages the dependencies would have other features than in `make test`, and be compiled again.
-        .args(["test", "--release", "--no-run", "--workspace"])
+        .args(["test", "--no-run", "--workspace"])
         .args(tests.iter().map(|test| format!("--test={test}")))
+        .args(PACKAGE_SETTINGS.map(|setting| format!("--config=profile.dev.package.{setting}")))
         .arg("--message-format=json")
         .current_dir(copy)
         // Only intermediate files are shared, so that the copy's programs do not replace the real ones.
@@ -230,19 +236,37 @@ fn build_tests(copy: &Path, target: &Path, tests: &[&str]) -> Result<BTreeMap<St
     Ok(programs)
 }
 
-fn run(program: &mut Command, mutant: Option<&str>) -> Result<Output> {
-    program.env_remove("MUTANT").envs(mutant.map(|name| ("MUTANT", name)));
-    Ok(program.output()?)
+fn run(program: &mut Command, mutant: &str) -> Result<Output> {
+    // Printing the backtrace of the expected failure would take longer than most scenarios.
+    Ok(program.env("MUTANT", mutant).env("RUST_BACKTRACE", "0").output()?)
+}
+
+/// Returns the first seed that fails with the mutant, and the message.
+fn first_failure(mut simulator: Command, mutant: &str) -> Result<Option<(u64, String)>> {
+    let output = run(&mut simulator, mutant)?;
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    if stdout.is_empty() && output.status.success() {
+        return Ok(None);
+    }
+    let first_line = stdout.lines().next().unwrap_or_default();
+    match first_line.split_once(": ").and_then(|(seed, what)| Some((seed.parse().ok()?, what.to_owned()))) {
+        Some(failure) => Ok(Some(failure)),
+        None => Err(format!("{simulator:?} says: {stdout}{}", String::from_utf8_lossy(&output.stderr)).into()),
+    }
 }
 
 /// Runs all searches, one per core at a time. Prints each result when it is known, and returns them in order.
-pub(crate) fn run_all<'a>(programs: &Programs, searches: &[Search<'a>]) -> Vec<(Search<'a>, Result<Option<Found>>)> {
+pub(crate) fn run_all<'a>(
+    programs: &Programs,
+    searches: &[Search<'a>],
+    seeds: &Seeds,
+) -> Vec<(Search<'a>, Result<Option<Found>>)> {
     let waiting = Mutex::new(searches.iter().cloned().enumerate());
     let next = || waiting.lock().ok()?.next();
     let work = || {
         let mut done = Vec::new();
         while let Some((place, search)) = next() {
-            let outcome = programs.run(&search);
+            let outcome = programs.run(&search, seeds.of(&search));
             match &outcome {
                 Ok(Some(found)) => println!("{search}: {found}"),
                 Ok(None) => println!("{search}: NOT FOUND"),

@@ -7,6 +7,8 @@ use std::path::Path;
 use walkdir::WalkDir;
 
 use crate::catalogue::{self, FoundBy};
+use crate::runner::{self, By};
+use crate::seeds::Seeds;
 use crate::source;
 
 fn here() -> &'static Path {
@@ -19,10 +21,18 @@ fn every_mutant_applies_to_the_current_source() {
     source::mutated_files(&here().join("../.."), &mutants).unwrap_or_else(|error| panic!("{error}"));
     let names: BTreeSet<_> = mutants.iter().map(|mutant| &mutant.name).collect();
     assert_eq!(names.len(), mutants.len(), "two mutants have one name");
-    assert!(mutants.iter().any(|mutant| mutant.sample), "the sample of `make test-long` is empty");
 }
 
-/// Only the full catalogue runs every named test, so a renamed test would otherwise go unnoticed for long.
+#[test]
+fn every_search_of_random_schedules_has_a_stored_seed() {
+    let mutants = catalogue::read(&here().join("catalogue")).unwrap();
+    let seeds = Seeds::read(&here().join("seeds.toml")).unwrap();
+    for search in mutants.iter().flat_map(runner::searches).filter(|search| !matches!(search.by, By::Scenario(_))) {
+        assert!(seeds.of(&search).is_some(), "{search} has no seed; run: make mutants FLAGS=--update-seeds");
+    }
+}
+
+/// This test finds a renamed test without the build of the mutants.
 #[test]
 fn every_test_that_a_mutant_names_exists() {
     let folders = ["testing/simulator/tests/scenarios", "engine-quepaxa/tests", "kv/core/src"];

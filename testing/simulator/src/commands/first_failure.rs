@@ -10,6 +10,7 @@ use engine_quepaxa::QuePaxa;
 use engine_raft::Raft;
 
 use super::seeds::seeds;
+use crate::faults::Profile;
 use crate::protocol::{EngineKind, Switching};
 use crate::schedule::{Case, check_clients_only, run_case_with};
 
@@ -21,6 +22,9 @@ pub struct Args {
     /// The range of seeds to run; END is excluded
     #[arg(long, value_name = "FIRST..END", default_value = "1..1001", value_parser = seeds)]
     seeds: Range<u64>,
+    /// The profile of all runs [default: the profile that each seed selects]
+    #[arg(long, value_enum)]
+    profile: Option<Profile>,
     /// Ignore the invariants, and check only that the clients' history is linearizable
     #[arg(long)]
     clients_alone: bool,
@@ -46,8 +50,9 @@ pub fn run(args: Args) -> ExitCode {
         Engine::Switch => EngineKind::of::<Switching>(),
     };
     let failure_in = if args.clients_alone { check_clients_only } else { failure_of };
-    let mut seeds = args.seeds;
-    match seeds.find_map(|seed| Some((seed, failure_in(engine, &Case::of_seed(seed))?))) {
+    let mut cases =
+        args.seeds.map(Case::of_seed).map(|case| Case { profile: args.profile.unwrap_or(case.profile), ..case });
+    match cases.find_map(|case| Some((case.seed, failure_in(engine, &case)?))) {
         Some((seed, what)) => {
             let _ = writeln!(io::stdout(), "{seed}: {what}");
             ExitCode::FAILURE
