@@ -15,6 +15,8 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from accepted import digest_of, run_unless_accepted
+
 HERE = Path(__file__).resolve().parent
 MODELS = HERE / "models"
 VERSION = "0.24.12"
@@ -169,6 +171,7 @@ def parse_options():
     parser.add_argument("--model", action="append", default=[], help="run only this model; may be repeated")
     parser.add_argument("--bug", action="append", default=[], help="run only this bug, and print its counter-example")
     parser.add_argument("--quick", action="store_true", help="run only the models and bugs that are marked as quick")
+    parser.add_argument("--if-changed", action="store_true", help="skip the checks if they have passed with these inputs")
     parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="checks at a time; by default one per core")
     options = parser.parse_args()
     if unknown := set(options.specs) - set(specs):
@@ -207,8 +210,7 @@ def install_checker():
     subprocess.run([*command, *(f"--config={setting}" for setting in settings), "tla-checker"], check=True)
 
 
-def main():
-    options = parse_options()
+def run_checks(options):
     install_checker()
     start, results = time.monotonic(), []
 
@@ -225,7 +227,16 @@ def main():
         for spec, catalogue in options.catalogues.items():
             report(spec, *check_lists(spec, catalogue, options.checks))
     print(f"{sum(results)} of {len(results)} checks passed in {time.monotonic() - start:.0f} s with {checker_name()}")
-    return 0 if all(results) else 1
+    return all(results)
+
+
+def main():
+    options = parse_options()
+    # The digests do not cover the version of TLC.
+    if not options.if_changed or JAR:
+        return 0 if run_checks(options) else 1
+    digest = digest_of(MODELS, checker_name(), options.specs, options.model, options.bug, options.quick)
+    return 0 if run_unless_accepted("models", digest, lambda: run_checks(options)) else 1
 
 
 if __name__ == "__main__":

@@ -70,7 +70,7 @@ class Search:
             traces, simulator = place(outcome.run.seed, outcome.rejected["line"]), "not yet"
             remark = outcome.reasons[0].split(":")[0].split(";")[0]
         simulator = place(*self.failure) if self.failure else simulator
-        found_by = "random runs" if self.found_by == "seeds" else "a written test"
+        found_by = "random runs" if self.found_by in ("seeds", "service-seeds") else "a written test"
         return f"| {self.engine} | `{self.mutant}` | {traces} | {simulator} | {found_by} | {remark} |"
 
 

@@ -15,7 +15,8 @@ from pathlib import Path
 
 import mutants
 from checker import HERE, LINES_MIN, PROFILES, CheckerError, Run, translator_of, validate
-from check import checker_name, install_checker
+from accepted import digest_of, run_unless_accepted
+from check import JAR, checker_name, install_checker
 
 ENGINES = ["raft", "paxos", "quepaxa"]
 SPOILED_LINES = 300
@@ -40,8 +41,9 @@ def parse_options():
     parser.add_argument("--lines", type=int, help="end each run after this many lines; by default 6,000")
     parser.add_argument("--load", choices=["light", "full"], default="light", help="`full` is the seed's own load")
     parser.add_argument("--mutants", nargs="*", metavar="NAME", help="try the seeds on these mutants, or on all")
-    parser.add_argument("--program", type=Path, help="a built `traces`; by default the one in target/release")
+    parser.add_argument("--program", type=Path, help="a built `traces`; by default the one in target/debug")
     parser.add_argument("--keep", type=Path, metavar="DIRECTORY", help="keep the checker's files for the last seed")
+    parser.add_argument("--if-changed", action="store_true", help="skip an engine whose traces were accepted before")
     parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="runs at a time; by default one per core")
     options = parser.parse_args()
     if options.lines is not None and options.lines < LINES_MIN:
@@ -53,9 +55,9 @@ def parse_options():
     if mutant := os.environ.get("MUTANT"):
         parser.error(f"the variable MUTANT has no effect here; unset it, and pass `--mutants {mutant}`")
     if not options.program and options.mutants is not None:
-        command = "cargo run --quiet --release --package mutants -- --traces".split()
+        command = "cargo run --quiet --bin mutants -- --traces".split()
         options.program = Path(subprocess.run(command, cwd=HERE, check=True, stdout=subprocess.PIPE, text=True).stdout.strip())
-    options.program = options.program or TARGET / "release/traces"
+    options.program = options.program or TARGET / "debug/traces"
     if not options.program.is_file() or not os.access(options.program, os.X_OK):
         parser.error(f"{options.program} is not an executable file; `make spec-traces` builds the program")
     return options
@@ -112,6 +114,7 @@ def check_spoiled(run):
 
 def check_engine(engine, options):
     """Returns whether all traces are accepted, and a spoiled trace is rejected."""
+    install_checker()
     accepted, start = [], time.monotonic()
     keep = lambda run: options.keep if run.seed == options.seeds[-1] else None
     with ThreadPoolExecutor(options.jobs) as pool:
@@ -127,14 +130,20 @@ def check_engine(engine, options):
     return len(accepted) == len(options.seeds) and is_spoiled_rejected
 
 
+def check_engine_if_changed(engine, options):
+    digest = digest_of(HERE, checker_name(), *(run.execute() for run in runs_of(engine, options)))
+    return run_unless_accepted(f"traces of {engine}", digest, lambda: check_engine(engine, options))
+
+
 def main():
     options = parse_options()
-    install_checker()
     engines = options.engine or ENGINES
     check_program(runs_of(engines[0], options)[0])
     if options.mutants is not None:
+        install_checker()
         return 0 if mutants.check({engine: runs_of(engine, options) for engine in engines}, options) else 1
-    return 0 if all([check_engine(engine, options) for engine in engines]) else 1
+    check = check_engine_if_changed if options.if_changed and not JAR else check_engine
+    return 0 if all([check(engine, options) for engine in engines]) else 1
 
 
 if __name__ == "__main__":
