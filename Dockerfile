@@ -8,8 +8,8 @@ COPY . .
 ARG COMMIT=
 # The caches keep RocksDB between builds.
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
-    QUORATE_BUILD_COMMIT="$COMMIT" cargo build --profile dist --locked --package kv-service --bin kv-service \
-    && cp target/dist/kv-service /usr/bin/kv-service
+    QUORATE_BUILD_COMMIT="$COMMIT" cargo build --release --locked --package kv-service --bin kv-service \
+    && cp target/release/kv-service /usr/bin/kv-service
 
 FROM debian:bookworm-slim
 LABEL org.opencontainers.image.description="Quorate, a replicated key-value store. On x86-64 it needs a CPU with SSE 4.2 and PCLMULQDQ."

@@ -1,5 +1,5 @@
-# What a person types; `make help` lists it. Everything but the demo, diagrams, simulations and the package is built in the release profile,
-# so that RocksDB is compiled once. CONTRIBUTING.md says how that differs from the profile `dist`.
+# Short names for common commands; `make help` lists them. Tests and `make cluster` use the profile `dev`. Packages and measurements use
+# `release`.
 
 ENGINE ?= raft
 NODES ?= 3
@@ -13,6 +13,7 @@ CRATE ?=
 
 # How many seeds `make sim` runs with each engine. It then runs a fifth as many seeds of the profile `service`.
 SEEDS ?= 5000
+FIRST_SEED ?= 1
 
 # How long `make soak` runs, and the seed of its first cluster; by default a new one.
 MINUTES ?= 10
@@ -43,8 +44,6 @@ PLAN ?= benches/experiments/0-quick.toml
 HOSTS ?=
 AGAINST ?=
 FLAGS ?=
-# Published figures use `dist`.
-PROFILE ?= release
 
 # The only steps that `make test-kubernetes`, `make test-pods` or `make test-dist` runs, separated by spaces; by default it runs all.
 STEPS ?=
@@ -56,41 +55,18 @@ PREVIOUS ?= $(shell git log -1 --diff-filter=A --format=%h -- 'testing/releases/
 # The git ref of a build with an earlier data format and protocol, whose data `make test-upgrade` imports.
 OTHER_FORMAT ?= cfc0396f
 
-# Cargo compiles a crate again for each set of features that a command asks of it. With the whole workspace and --examples selected
-# (there are none) this is the set of `make test`, which then compiles nothing again.
-BUILD = $(CARGO) build --release --workspace --examples
+# Without --package, the dependencies get the same features as in `cargo test`, so they are compiled once.
+BUILD = $(CARGO) build
 
 # Without RocksDB and jemalloc. All packages are selected for each program, so that their common dependencies get the same
 # features and are compiled once.
 BUILD_DEMO = $(CARGO) build --profile demo --no-default-features $(addprefix --package ,kv-service simulator kv-simulation compare)
 
 # The packages and the published figures use one selection, so the measured code has the features of the shipped code.
-BUILD_DIST = $(CARGO) build --profile dist --locked $(addprefix --package ,kv-service kv-engines compare)
-BUILD_MEASURED = $(if $(filter dist,$(PROFILE)),$(BUILD_DIST),$(CARGO) build --profile $(PROFILE) --workspace --examples)
+BUILD_RELEASE = $(CARGO) build --release --locked $(addprefix --package ,kv-service kv-engines compare)
 
 # The recorded formats of this version.
 RELEASE = testing/releases/$(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
-
-# cargo-nextest where it is installed.
-NEXTEST = $(shell $(CARGO) nextest --version 2>/dev/null)
-TEST = $(if $(NEXTEST),$(CARGO) nextest run --release,$(CARGO) test --release --lib --bins --tests)
-
-# Writes the ignored tests that must not run on this machine to target/skipped-tests.
-FIND_SKIPPED_TESTS = mkdir -p target && $(CARGO) test --release --workspace --lib --bins --tests --no-run && \
-	$(CARGO) test --release --workspace --lib --bins --tests --quiet -- --list --ignored >target/ignored-tests && \
-	scripts/skipped-tests <target/ignored-tests >target/skipped-tests
-# The names of the tests that cannot run here, and of the tests that belong to `make test-long`.
-SKIPPED = $$(cut -d ' ' -f 1 target/skipped-tests)
-LONG_SIMULATOR = $$(sed '/^\#/d' testing/long-tests/simulator)
-LONG_SYSTEM = $$(sed '/^\#/d' testing/long-tests/system)
-LONG = $(LONG_SIMULATOR) $(LONG_SYSTEM)
-# $(call SELECT,ONLY,EXCEPT) selects the tests, ignored or not, whose names contain a word of ONLY, if any, and no word of EXCEPT.
-SELECT = $(if $(NEXTEST),--run-ignored all -E "all() $$(printf ' - test(%s)' $(2))" $(1),\
-	-- --include-ignored $$(printf ' --skip %s' $(2)) $(1))
-# With cargo-nextest, PART=1/5 runs the first fifth of the long tests.
-PARTITION = $(if $(NEXTEST),$(PART:%=--partition count:%))
-# The short tests mostly wait for timers and processes, so several share a core.
-THREADS = $(shell echo $$((2 * $$(getconf _NPROCESSORS_ONLN))))
 
 # What `make check` tests: the protocols, the driver, the state machine, the service core and the simulator. None needs RocksDB.
 PURE = $(addprefix quorate-,consensus-api engine-core engine-raft engine-multipaxos engine-quepaxa replica memory testkit) \
@@ -98,54 +74,61 @@ PURE = $(addprefix quorate-,consensus-api engine-core engine-raft engine-multipa
 # The packages of the library.
 LIBRARY = quorate $(filter quorate-%,$(PURE)) quorate-metrics quorate-storage-rocks quorate-transport-quic
 
-.PHONY: help demo diagram playground cluster test test-long check build lint advisories mutants bench compare compare-etcd simulate fit site sim soak soak-long overload schemathesis switch deps
+.PHONY: help demo diagram playground cluster test test-long check lint portability semver advisories mutants bench compare compare-etcd simulate fit site sim soak soak-long overload schemathesis switch deps
+
+define HELP
+Start here:
+  make demo          run three nodes in memory, after a short build
+  make cluster       run three nodes on disk [ENGINE=raft|paxos|quepaxa] [NODES=3]
+  make test          test every feature with every engine
+  make lint          check the format, clippy, rustdoc, licences, links and workflows
+  make compare       measure the engines side by side [PLAN=FILE|all] [HOSTS=FILE] [AGAINST=URL-or-FILE] [FLAGS=--fresh]
+  make simulate      compare the engines in virtual time [PLAN=FILE|all] [PROFILE=release]
+
+Explore and measure:
+  make diagram       draw the messages of every engine [SCRIPT=docs/tour/election]
+  make playground    rebuild the playground, or build it with your engine [CRATE=folder]
+  make bench         run the criterion benches [QUICK=1] [FILTER=regex] [BASELINE=raft]
+  make compare-etcd  compare the engines with etcd 3.5 [HOSTS=FILE]
+  make switch        measure a switch of the engine
+  make overload      measure latency beside idle connections, slow clients and hostile users
+  make fit           measure the cost model of simulations on this machine
+  make site          write the report of the published comparison to target/site
+
+Further checks of every commit (.ci/run runs them all):
+  make check         run only the tests that need no RocksDB
+  make test-long     run many seeds, the model checker, and faults at every step
+  make mutants       check that the tests find known bugs [FLAGS=--update-seeds]
+  make spec          check the TLA+ specifications [QUICK=1] [SPEC=Raft]; also spec-traces, spec-mutants [TRACE_SEEDS=1..4]
+  make portability   check the code with the minimum Rust, for macOS and aarch64 Linux
+
+Scheduled checks (.ci/scheduled runs them all):
+  make sim               simulate random faults [SEEDS=5000] [FIRST_SEED=1]
+  make soak              run real nodes with random faults [MINUTES=10] [SEED=N] [ENGINE=name]
+  make soak-long         also check the use of memory and disk [MINUTES=30] [THROTTLE=1] [STORE_MB=64]
+  make fuzz              fuzz each target; needs cargo-fuzz [MINUTES=10] [TARGET=name]
+  make test-kubernetes   run Kubernetes' control plane on each engine [ENGINE=name] [STEPS=names]
+  make test-pods         test the Helm chart and Compose; needs root [ENGINE=name] [STEPS=names] [KV_SERVICE=path]
+  make test-upgrade      roll this build into a cluster of the latest release, and back [PREVIOUS=git-ref]
+  make semver            compare the library's API with that of the latest release [PREVIOUS=git-ref]
+  make advisories        list known vulnerabilities of dependencies
+
+Other checks, and releases:
+  make test-etcd         install etcd and five of its clients, and test with them
+  make schemathesis      test the HTTP API against its OpenAPI document [ENGINE=name]
+  make test-variation    test, draw and compare a variation of Raft outside the repository
+  make test-features     test the library with each set of its features
+  make deb               build a Debian package in target/debian; needs cargo-deb
+  make dist              build a release in target/packages; needs cargo-deb
+  make test-dist         install and use that release; needs root [STEPS='programs chart crates']
+  make record-release    store the formats of this version, for the tests of later versions
+endef
 
 help:
-	@echo "make demo [ENGINE=raft|paxos|quepaxa] [NODES=3]   a local cluster with its data in memory; a short build without RocksDB"
-	@echo "make diagram [SCRIPT=docs/tour/election]   draw the messages of every engine in target/diagram.html"
-	@echo "make playground [CRATE=folder]   rebuild docs/playground/index.html, or build a page with your own engine; needs Rust's WebAssembly target"
-	@echo "make cluster [ENGINE=raft|paxos|quepaxa] [NODES=3]   build and run a local cluster with its data on disk"
-	@echo "make check     test the engines, the simulator, the state machine and the service core; needs no RocksDB"
-	@echo "make test      test every feature with every engine"
-	@echo "make test-long   the long tests: many seeds, model checking, faults at every step, a sample of the mutants"
-	@echo "make test-upgrade [PREVIOUS=git-ref]   roll this build into a cluster of an earlier one, and back"
-	@echo "make test-recovery   cut the power at every sync of 'kv-service recover'"
-	@echo "make test-etcd   install etcd and five of its clients; test them, 'etcdctl check perf', random requests and two clients' own suites"
-	@echo "make test-kubernetes [ENGINE=raft|paxos|quepaxa] [STEPS=names]   fetch Kubernetes' control plane, and run it on each engine"
-	@echo "make test-pods [ENGINE=raft|paxos|quepaxa] [STEPS=names] [KV_SERVICE=path]   the Helm chart on a kubelet, and Compose; needs root"
-	@echo "make test-variation   test, draw and compare a variation of Raft in a crate outside the repository"
-	@echo "make test-features   build the library with each set of its features, and run a cluster with it"
-	@echo "make deb       a Debian package in target/debian; needs cargo-deb"
-	@echo "make dist      a release in target/packages: tarball, Debian package, chart, crates and checksums; needs cargo-deb"
-	@echo "make test-dist [STEPS='programs chart crates']   use these files on a minimal Debian, with Helm, and from another project; needs root"
-	@echo "make record-release   store the data formats and messages of this version, for the tests of later versions"
-	@echo "make mutants   known bugs in a copy of the source, each of which must be found"
-	@echo "make spec [QUICK=1] [SPEC=Raft]   model checking of the TLA+ specifications, and traces against them"
-	@echo "make spec-traces [TRACE_SEEDS=1..4]  only the traces; make spec-mutants tries them on the mutants"
-	@echo "make lint      format, clippy, rustdoc, licences, the library's packages, links and words of the documentation"
-	@echo "make advisories   known vulnerabilities of dependencies; needs the network"
-	@echo "make build     release build of every program"
-	@echo "make sim [SEEDS=5000]   every engine, and switches between them, through random faults"
-	@echo "make soak [MINUTES=10] [SEED=N] [ENGINE=raft|paxos|quepaxa]   clusters of real nodes with random faults"
-	@echo "make fuzz [MINUTES=10] [TARGET=name]   coverage-guided fuzzing, for this long per target; needs cargo-fuzz"
-	@echo "make schemathesis [ENGINE=raft|paxos|quepaxa]   generated requests against the OpenAPI document"
-	@echo "make soak-long [MINUTES=30] [THROTTLE=1] [STORE_MB=64]   five nodes per engine with random faults; memory and disk use must stay within their limits"
-	@echo "make overload  latency beside 5,000 idle connections, slow clients, garbage and hostile users"
-	@echo "make switch    pause, throughput and latency of a cluster with and without a switch of its engine"
-	@echo "make bench [QUICK=1] [FILTER=regex] [BASELINE=raft]   criterion benches of every engine, with a table of ratios"
-	@echo "make compare [PLAN=FILE|all] [HOSTS=FILE] [AGAINST=URL-or-FILE] [FLAGS=--fresh] [PROFILE=dist]   the engines side by side, with a report"
-	@echo "make compare-etcd [HOSTS=FILE]   fetch etcd 3.5, and compare the engines with it"
-	@echo "make simulate [PLAN=FILE|all] [AGAINST=URL-or-FILE] [FLAGS=--fresh] [PROFILE=release]   a plan in virtual time; needs no RocksDB"
-	@echo "make fit       measure the cost model of simulations on this machine"
-	@echo "make site      the full report of the published comparison in target/site, with every plot; measures nothing"
+	@:$(info $(HELP))
 
 deps:
 	@scripts/install-deps
-	@$(if $(wildcard target/release/build/librocksdb-sys-*/out/librocksdb.a),,\
-		echo "The first build compiles RocksDB and 250 crates: about 10 minutes on two cores, once.")
-
-build: deps
-	$(BUILD) --bins
 
 demo:
 	$(BUILD_DEMO) --bin kv-service
@@ -162,55 +145,34 @@ playground:
 
 cluster: deps
 	$(BUILD) --bin kv-service --bin greeting
-	target/release/kv-service cluster --engine $(ENGINE) --nodes $(NODES)
+	target/debug/kv-service cluster --engine $(ENGINE) --nodes $(NODES)
 
 check:
-	$(TEST) $(PURE:%=--package %)
+	$(CARGO) test $(PURE:%=--package %)
 
-# The search for skipped tests compiles all tests, which keeps every core busy. The documentation tests run before the others, so
-# that the screen ends with the runner's summary and the skipped tests.
+# The documentation tests run first, so that the screen ends with the runner's summary and the skipped tests.
 test: deps
-	$(FIND_SKIPPED_TESTS)
-	$(CARGO) test --release --workspace --doc
-	NEXTEST_TEST_THREADS=$(THREADS) RUST_TEST_THREADS=$(THREADS) $(TEST) --workspace --no-fail-fast $(call SELECT,,$(SKIPPED) $(LONG))
-	@sed -n '/ is skipped; /p' target/skipped-tests
+	$(CARGO) test --no-run
+	$(CARGO) test --doc
+	scripts/test short $(FLAGS)
 
-# testing/long-tests/README.md.
-.PHONY: test-long-simulator test-long-mutants test-long-system
-test-long: test-long-simulator test-long-mutants test-long-system
+test-long: deps
+	scripts/test long $(FLAGS)
 
-test-long-simulator: deps
-	$(TEST) --workspace --no-fail-fast $(PARTITION) -- $(LONG_SIMULATOR)
+.PHONY: test-upgrade test-etcd test-kubernetes test-pods deb
 
-test-long-mutants: deps
-	$(BUILD) --bin mutants
-	target/release/mutants --sample
-
-test-long-system: deps
-	$(FIND_SKIPPED_TESTS)
-	$(TEST) --workspace --no-fail-fast $(call SELECT,$(LONG_SYSTEM),$(SKIPPED)) $(PARTITION)
-
-.PHONY: test-upgrade test-recovery test-etcd test-kubernetes test-pods deb
-
-# This build comes first, because the previous one links its RocksDB.
+# This build comes first, because the previous build links its RocksDB.
 test-upgrade: deps
 	$(BUILD) --bin kv-service
 	previous=$${PREVIOUS_KV_SERVICE:-$$(scripts/build-previous $(PREVIOUS))} && \
-		PREVIOUS_KV_SERVICE=$$(realpath "$$previous") $(CARGO) test --release --workspace --test process -- --ignored upgrade::
+		PREVIOUS_KV_SERVICE=$$(realpath "$$previous") $(CARGO) test --test process -- --ignored upgrade::
 	other=$${OTHER_FORMAT_KV_SERVICE:-$$(scripts/build-previous $(OTHER_FORMAT))} && \
-		OTHER_FORMAT_KV_SERVICE=$$(realpath "$$other") $(CARGO) test --release --workspace --test process -- --ignored other_format::
+		OTHER_FORMAT_KV_SERVICE=$$(realpath "$$other") $(CARGO) test --test process -- --ignored other_format::
 
-test-recovery: deps
-	$(CARGO) test --release --workspace --test process -- --ignored recover::
-
-# One test at a time, because `etcdctl check perf` judges latency.
+# `etcdctl check perf` judges speed, so these tests use the release build.
 test-etcd: deps
 	scripts/install-etcd-clients
-	$(FIND_SKIPPED_TESTS)
-	$(CARGO) test --release --workspace --test process -- --include-ignored --test-threads=1 --nocapture etcd:: \
-		$$(awk '/ is skipped; / { print "--skip", $$1 }' target/skipped-tests)
-	@sed -n '/^etcd::.* is skipped; /p' target/skipped-tests
-	$(BUILD) --bin kv-service
+	scripts/test etcd --release --test process
 	kv-service/tests/etcd-clients/suites.py
 
 # testing/kubernetes/README.md. All engines, unless one is chosen on the command line. The downloads come first, because the first
@@ -219,21 +181,21 @@ test-kubernetes: ENGINE = all
 test-kubernetes: deps
 	scripts/get-kubernetes
 	$(if $(filter migration etcd,$(or $(STEPS),migration) $(ENGINE)),scripts/get-etcd)
-	$(BUILD) --bin kv-service
+	$(BUILD_RELEASE) --bin kv-service
 	testing/kubernetes/run.py --engine $(ENGINE) $(STEPS)
 
 # testing/pods/README.md. All engines, unless one is chosen on the command line.
 test-pods: ENGINE = all
 test-pods: $(if $(KV_SERVICE),,deps)
 	scripts/get-kubernetes kube-scheduler kubelet kube-proxy kubectl coredns helm docker-compose
-	$(if $(KV_SERVICE),,$(BUILD) --bin kv-service)
+	$(if $(KV_SERVICE),,$(BUILD_RELEASE) --bin kv-service)
 	testing/pods/run.py --engine $(ENGINE) $(KV_SERVICE:%=--kv-service '%') $(STEPS)
 
-# The library with each set of features but the default set. RocksDB may be compiled again.
+# The library with each set of features but the default set.
 .PHONY: test-features
 test-features: deps
 	for features in '' quic rocksdb; do \
-		$(CARGO) test --release --package quorate --no-default-features --features "$$features" --doc || exit; \
+		$(CARGO) test --package quorate --no-default-features --features "$$features" --doc || exit; \
 	done
 
 .PHONY: test-variation
@@ -244,7 +206,7 @@ test-variation: deps
 .PHONY: dist-program dist test-dist record-release
 dist-program: deps
 	@scripts/check-dist-flags
-	$(BUILD_DIST) --bin kv-service
+	$(BUILD_RELEASE) --bin kv-service
 
 deb: dist-program
 	scripts/build-deb
@@ -258,42 +220,50 @@ test-dist: deps
 # RocksDB's text logs describe the machine, and git keeps no empty folders.
 record-release: deps
 	@test ! -e $(RELEASE) || { echo "error: $(RELEASE) exists, and a release never changes; raise the version first" >&2; exit 1; }
-	$(CARGO) test --release --workspace --lib --tests --bins --examples -- --ignored record_this_release
+	$(CARGO) test --tests -- --ignored record_this_release
 	find $(RELEASE) '(' -name 'LOG*' -o -type d -empty ')' -delete
 
 lint: deps
 	scripts/test-find-libclang
 	scripts/check-docs
 	scripts/check-words
+	scripts/tool actionlint
 	$(CARGO) fmt --all --check
 	$(CARGO) fetch --locked --quiet
-	scripts/cargo-deny --offline check licenses bans sources
+	scripts/tool cargo-deny --offline check licenses bans sources
 	$(CARGO) package --quiet --no-verify --allow-dirty --no-metadata $(LIBRARY:%=--package %)
-	$(CARGO) clippy --release --workspace --all-targets -- --deny warnings
-	$(CARGO) clippy --release --package quorate --no-default-features -- --deny warnings
-	RUSTDOCFLAGS='--deny warnings' $(CARGO) doc --release --workspace --lib --examples --no-deps
+	$(CARGO) clippy --all-targets -- --deny warnings
+	$(CARGO) clippy --package quorate --no-default-features -- --deny warnings
+	RUSTDOCFLAGS='--deny warnings' $(CARGO) doc --lib --no-deps
+
+portability: deps
+	scripts/check-portability
+
+# The tool builds in a folder below this one, so it also uses scripts/cxx.
+semver: deps
+	scripts/tool cargo-semver-checks semver-checks --baseline-rev $(PREVIOUS) --default-features $(LIBRARY:%=--package %)
 
 # Downloads the RustSec database.
 advisories:
-	scripts/cargo-deny check advisories
+	scripts/tool cargo-deny check advisories
 
 # Known bugs, applied to a copy of the source: testing/mutants/README.md.
 mutants:
-	$(CARGO) run --release --package mutants
+	$(CARGO) run --bin mutants -- $(FLAGS)
 
 # spec/README.md.
 .PHONY: spec spec-models spec-traces spec-mutants
 spec: spec-models $(if $(SPEC),,spec-traces)
 
 spec-models:
-	spec/check.py $(if $(QUICK),--quick) $(SPEC)
+	spec/check.py $(if $(QUICK),--quick $(if $(SPEC),,--if-changed)) $(SPEC)
 
 spec-traces spec-mutants: ENGINE = all
 VALIDATE = spec/traces/validate.py $(addprefix --engine ,$(ENGINE:all=))
 
 spec-traces: deps
 	$(BUILD) --bin traces
-	$(VALIDATE) $(if $(QUICK),--seeds 1 --lines 1500,$(TRACE_SEEDS:%=--seeds %))
+	$(VALIDATE) $(if $(QUICK),--seeds 1 --lines 1500 --if-changed,$(TRACE_SEEDS:%=--seeds %))
 
 spec-mutants: deps
 	$(VALIDATE) --seeds $(or $(TRACE_SEEDS),1..101) --mutants
@@ -308,8 +278,8 @@ bench: deps
 compare: deps
 	$(if $(filter all,$(PLAN))$(findstring -etcd-,$(PLAN))$(findstring aged-store,$(PLAN))$(findstring kubernetes,$(PLAN)),scripts/get-etcd)
 	$(if $(filter all,$(PLAN))$(findstring kubernetes,$(PLAN)),scripts/get-kubernetes)
-	$(BUILD_MEASURED) --bin kv-engines --bin compare
-	target/$(PROFILE)/compare $(addprefix --plan ,$(patsubst all,benches/experiments,$(PLAN))) $(HOSTS:%=--hosts '%') $(AGAINST:%=--against '%') $(FLAGS)
+	$(BUILD_RELEASE) --bin kv-engines --bin compare
+	target/release/compare $(addprefix --plan ,$(patsubst all,benches/experiments,$(PLAN))) $(HOSTS:%=--hosts '%') $(AGAINST:%=--against '%') $(FLAGS)
 
 compare-etcd: PLAN = $(wildcard benches/experiments/*-etcd-*.toml)
 compare-etcd: compare
@@ -319,25 +289,26 @@ simulate: PROFILE = demo
 simulate: PLAN = benches/simulations/5-leader-failure.toml
 simulate: SIMULATION = $(if $(filter demo,$(PROFILE)),kv-simulation,kv-engines)
 simulate:
-	$(if $(filter demo,$(PROFILE)),$(BUILD_DEMO),scripts/install-deps && $(BUILD_MEASURED)) \
+	$(if $(filter demo release,$(PROFILE)),,$(error PROFILE is "$(PROFILE)"; use demo or release))
+	$(if $(filter demo,$(PROFILE)),$(BUILD_DEMO),scripts/install-deps && $(BUILD_RELEASE)) \
 		--bin $(SIMULATION) --bin compare
 	target/$(PROFILE)/compare --simulated --program target/$(PROFILE)/$(SIMULATION) \
 		$(addprefix --plan ,$(patsubst all,benches/simulations,$(PLAN))) $(AGAINST:%=--against '%') $(FLAGS)
 
 fit: deps
-	$(BUILD_MEASURED) --bin kv-engines --bin compare
-	target/$(PROFILE)/compare --fit $(FLAGS)
+	$(BUILD_RELEASE) --bin kv-engines --bin compare
+	target/release/compare --fit $(FLAGS)
 
 # Of these files, docs/comparison keeps only results.json, summary.md and the plots that a page shows.
 site:
 	$(BUILD) --bin compare
 	mkdir -p target/site
 	cp docs/comparison/results.json target/site/
-	target/release/compare --report --recorded-plans --out target/site
+	target/debug/compare --report --recorded-plans --out target/site
 
-# It measures the program of `make cluster`, and does not wait for a quiet machine, because that cluster may still be running.
+# It does not wait for a quiet machine, because `make cluster` may still be running.
 switch: deps
-	$(BUILD) --bin kv-service --bin compare
+	$(BUILD_RELEASE) --bin kv-service --bin compare
 	target/release/compare --plan benches/experiments/10-switch.toml --program target/release/kv-service --out target/switch \
 		--fresh --busy-max 1 $(FLAGS)
 
@@ -353,25 +324,25 @@ fuzz: deps
 	scripts/fuzz $(MINUTES) $(TARGET)
 
 sim:
-	$(CARGO) run --release --package simulator -- --engine all --seeds 1..$$(( $(SEEDS) + 1 ))
-	$(CARGO) run --release --package simulator -- --engine all --profile service --seeds 1..$$(( ($(SEEDS) + 4) / 5 + 1 ))
+	$(CARGO) run --release --package simulator -- --engine all --seeds $(FIRST_SEED)..$$(( $(SEEDS) + $(FIRST_SEED) ))
+	$(CARGO) run --release --package simulator -- --engine all --profile service --seeds $(FIRST_SEED)..$$(( ($(SEEDS) + 4) / 5 + $(FIRST_SEED) ))
 
 # testing/soak/README.md. All engines, unless one is chosen on the command line.
 soak: ENGINE = all
 soak: deps
-	$(BUILD) --bin kv-service --bin soak
+	$(BUILD) --release --bin kv-service --bin soak
 	target/release/soak --minutes $(MINUTES) --engine $(ENGINE) $(SEED:%=--seed %)
 
 # One engine after the other, because fifteen nodes would compete for a small machine's cores.
 soak-long: ENGINE = all
 soak-long: MINUTES = 30
 soak-long: deps
-	$(BUILD) --bin kv-service --bin soak
+	$(BUILD) --release --bin kv-service --bin soak
 	for engine in $(ENGINE:all=raft paxos quepaxa); do \
 		target/release/soak long --minutes $(MINUTES) --throttle $(THROTTLE) --store-mb $(STORE_MB) --engine $$engine $(SEED:%=--seed %) || exit; \
 	done
 
 overload: ENGINE = all
 overload: deps
-	$(BUILD) --bin kv-service --bin soak
+	$(BUILD) --release --bin kv-service --bin soak
 	target/release/soak overload --engine $(ENGINE)

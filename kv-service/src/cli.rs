@@ -275,7 +275,16 @@ fn execute(matches: &ArgMatches) -> Result<ExitCode, ServiceError> {
         Some(Command::Defragment(flags)) => block_on(Builder::new_current_thread(), compact::defragment(flags)),
         Some(Command::Import(arguments)) => block_on(Builder::new_current_thread(), import::run(arguments)),
         Some(Command::Export(arguments)) => block_on(Builder::new_current_thread(), export::run(arguments)),
-        Some(Command::Bench(arguments)) => block_on(Builder::new_current_thread(), bench::run(arguments)),
+        Some(Command::Bench(arguments)) => {
+            let outcome = block_on(Builder::new_current_thread(), bench::run(arguments));
+            if outcome.is_ok() && crate::is_development_build() {
+                let _ = writeln!(
+                    std::io::stderr(),
+                    "note: this is a development build; for measurements, build with --release"
+                );
+            }
+            outcome
+        }
         Some(Command::Cert(command)) => Ok(cert::run(command)?),
         Some(Command::Completions { shell }) => {
             let mut script = Vec::new();

@@ -36,7 +36,7 @@ fn check(required: &str, has_feature: fn(&str) -> bool) -> Option<String> {
     (!missing.is_empty()).then(|| {
         format!(
             "this CPU lacks {}, which this build needs; give a virtual machine the CPU model of its host (QEMU: -cpu \
-             host), or build the program on this machine",
+             host), or build the program with an empty CXXFLAGS_x86_64_unknown_linux_gnu",
             missing.join(" and ")
         )
     })
@@ -55,8 +55,8 @@ mod tests {
     }
 
     #[test]
-    fn the_compiler_script_enables_no_unchecked_features() {
-        let words = include_str!("../../scripts/cxx").split([' ', '(', ')', '\n']);
+    fn the_compiler_flags_enable_no_unchecked_features() {
+        let words = include_str!("../../.cargo/config.toml").split([' ', '"', '\n']);
         assert_eq!(words.filter(|word| word.starts_with("-m")).collect::<Vec<_>>(), ["-msse4.2", "-mpclmul"]);
     }
 }

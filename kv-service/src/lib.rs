@@ -12,6 +12,8 @@
 //! This crate is compiled without optimisation, and so is every generic function or unboxed future that it uses. Code
 //! that runs for each request belongs in another crate, behind a function that is not generic.
 
+#[cfg(feature = "jemalloc")]
+mod allocator;
 mod bootstrap;
 mod certificates;
 pub mod cli;
@@ -42,3 +44,8 @@ mod users;
 
 pub use error::ServiceError;
 pub use replica_settings::ReplicaSettings;
+
+/// Returns whether this build is too little optimised for measurements.
+pub fn is_development_build() -> bool {
+    env!("BUILD_DESCRIPTION").starts_with("development")
+}

@@ -9,10 +9,6 @@ const COMMIT: &str = match option_env!("QUORATE_BUILD_COMMIT") {
     None => git_version::git_version!(args = ["--always", "--abbrev=12", "--exclude=*"], fallback = ""),
 };
 
-#[cfg(feature = "jemalloc")]
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
-
 fn main() -> ExitCode {
     kv_service::cli::run_with_commit(COMMIT, std::env::args_os().collect())
 }

@@ -35,7 +35,7 @@ def parse_options():
     options = parser.parse_args()
     if unknown := set(options.steps) - set(STEPS):
         parser.error(f"there is no step {', '.join(sorted(unknown))}; choose from {' '.join(STEPS)}")
-    programs = {options.kv_service: "make build", options.kubernetes / "kube-apiserver": "scripts/get-kubernetes"}
+    programs = {options.kv_service: "cargo build --release --bin kv-service", options.kubernetes / "kube-apiserver": "scripts/get-kubernetes"}
     if options.engine == "etcd" or "migration" in options.steps:
         programs[options.etcd] = "scripts/get-etcd"
     for program, remedy in programs.items():

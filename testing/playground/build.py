@@ -24,7 +24,8 @@ TARGET = "wasm32-unknown-unknown"
 PAGE_BYTES_MAX = 4_000_000
 # The profile is defined here, because a user's crate does not inherit the workspace's profiles.
 PROFILE = {
-    "inherits": "dev",
+    "inherits": "release",
+    "overflow-checks": True,
     "opt-level": "s",
     "debug": False,
     "debug-assertions": False,

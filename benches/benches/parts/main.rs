@@ -30,10 +30,6 @@ use std::time::{Duration, SystemTime};
 use benches::{BoxError, ratios};
 use criterion::{Criterion, PlottingBackend};
 
-/// The measurements use the allocator of `kv-service`.
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
-
 /// A tenth of criterion's default. Each plot of a distribution takes time in proportion to this number.
 const RESAMPLES: usize = 10_000;
 
@@ -48,6 +44,7 @@ fn main() -> ExitCode {
 }
 
 fn run() -> Result<(), BoxError> {
+    benches::require_release_build()?;
     let subjects = subjects::all();
     let names: Vec<&str> = subjects.iter().map(|subject| subject.name.as_str()).collect();
     let baseline = env::var("BASELINE").unwrap_or_else(|_| names[0].to_owned());

@@ -56,7 +56,7 @@ impl Programs {
         plans: impl Iterator<Item = (&'a String, &'a Plan)>,
     ) -> Result<Programs, BoxError> {
         let mut programs = Programs { default: default.clone(), all: BTreeMap::new(), options: BTreeMap::new() };
-        programs.add(&default, "run 'make build', or give --program")?;
+        programs.add(&default, "run 'make compare', which builds it, or give --program")?;
         for (name, plan) in plans {
             programs.add_plan(plan).map_err(|error| format!("{name}: {error}"))?;
         }
@@ -108,6 +108,15 @@ impl Programs {
             self.all.insert(path.to_owned(), Program { version, digest: digest(path)? });
         }
         Ok(())
+    }
+
+    /// Fails if any program says that it is a development build.
+    pub(crate) fn check_release_builds(&self) -> Result<(), BoxError> {
+        let found = self.all.iter().find(|(_, program)| program.version.ends_with("development build"));
+        found.map_or(Ok(()), |(path, _)| {
+            let remedy = "build it with --release, or add --allow-development-build";
+            Err(format!("{} is a development build, whose figures would mislead; {remedy}", path.display()).into())
+        })
     }
 
     /// Fails unless the programs of all subjects can simulate.

@@ -71,6 +71,9 @@ pub(crate) struct Arguments {
     /// The program of the load generator, and of subjects that name none [default: kv-engines, next to this program]
     #[arg(long)]
     program: Option<PathBuf>,
+    /// Measure a program even if it is a development build, for example to try a plan
+    #[arg(long)]
+    allow_development_build: bool,
     /// A round waits until every machine is at most this busy; all cores are 1.0
     #[arg(long, value_name = "SHARE", default_value_t = 0.15)]
     busy_max: f64,
@@ -156,6 +159,10 @@ impl Arguments {
         let programs = Programs::find(default, names.iter().map(|name| (name, &results.experiments[name].plan)))?;
         if self.simulated || self.fit {
             names.iter().try_for_each(|name| programs.check_simulation(&results.experiments[name].plan))?;
+        }
+        // Virtual time does not depend on the speed of the program.
+        if !self.simulated && !self.allow_development_build {
+            programs.check_release_builds()?;
         }
         Ok(programs)
     }

@@ -2,10 +2,6 @@
 
 use std::process::ExitCode;
 
-/// The engines are measured with the allocator of `kv-service`.
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
-
 fn main() -> ExitCode {
     kv_service::engines::add::<engine_fixed::FixedLeader>();
     kv_service::engines::add::<engine_raft_rs::RaftRs>();

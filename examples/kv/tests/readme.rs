@@ -58,12 +58,12 @@ fn checkout() -> tempfile::TempDir {
     for name in ["Makefile", "scripts", "docs"] {
         symlink(root().join(name), directory.path().join(name)).unwrap();
     }
-    for (profile, names) in [("demo", ["kv-service", "simulator"]), ("release", ["kv-service", "greeting"])] {
+    for (profile, names) in [("demo", ["kv-service", "simulator"]), ("debug", ["kv-service", "greeting"])] {
         let folder = directory.path().join("target").join(profile);
         std::fs::create_dir_all(&folder).unwrap();
         for name in names {
             let program = Path::new(env!("CARGO_BIN_EXE_greeting")).with_file_name(name);
-            assert!(program.exists(), "{} is missing; run `make build` first", program.display());
+            assert!(program.exists(), "{} is missing; run `cargo build` first", program.display());
             symlink(program, folder.join(name)).unwrap();
         }
     }

@@ -1,7 +1,7 @@
 //! A node that restarts: its counter is in memory, and its log restores it. This example assembles a replica from its
 //! parts; `examples/embedding` uses the builder instead.
 //!
-//! `cargo run --release -p examples --bin counter -- raft|paxos` adds 1 to 10, restarts the node with the same store
+//! `cargo run -p examples --bin counter -- raft|paxos` adds 1 to 10, restarts the node with the same store
 //! and adds them again.
 
 use std::error::Error;

@@ -1,7 +1,7 @@
 //! A replicated state machine: three nodes in this process agree on the words of a sentence, and continue without their
 //! leader.
 //!
-//! `cargo run --release -p examples --bin quickstart`
+//! `cargo run -p examples --bin quickstart`
 
 use std::error::Error;
 use std::sync::Arc;

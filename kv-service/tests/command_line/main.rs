@@ -192,8 +192,20 @@ fn the_version_names_the_commit_if_there_is_one() {
     let git = Command::new("git").args(["log", "-100", "--abbrev=12", "--format=%h"]).output();
     let recent = git.map(|output| String::from_utf8(output.stdout).unwrap()).unwrap_or_default();
     let mut commits = option_env!("QUORATE_BUILD_COMMIT").unwrap_or(recent.trim()).split('\n');
-    let line =
-        |commit| format!("kv-service {} ({commit}), development build\n", env!("CARGO_PKG_VERSION")).replace(" ()", "");
+    let build = env!("BUILD_DESCRIPTION");
+    assert_eq!(build == "development build", !env!("CARGO_BIN_EXE_kv-service").ends_with("/release/kv-service"));
+    let line = |commit| format!("kv-service {} ({commit}), {build}\n", env!("CARGO_PKG_VERSION")).replace(" ()", "");
     let version = succeeds(&mut kv_service(&std::env::temp_dir(), "--version")).0;
     assert!(commits.any(|commit| line(commit) == version), "{version}");
+}
+
+#[test]
+#[cfg(all(feature = "jemalloc", target_os = "linux"))]
+fn the_program_brings_the_settings_of_its_allocator() {
+    let output =
+        kv_service(&std::env::temp_dir(), "--version").env("MALLOC_CONF", "stats_print:true").output().unwrap();
+    let report = String::from_utf8(output.stderr).unwrap();
+    for setting in ["config.malloc_conf: \"\"", "opt.narenas: 1\n", "opt.dirty_decay_ms: 1000 "] {
+        assert!(report.contains(setting), "{setting} is missing: {report}");
+    }
 }

@@ -26,7 +26,7 @@ pub fn tour() -> PathBuf {
 /// Runs `simulator script` with the current engines, and returns its output.
 pub fn simulator_script(script: &Path, flags: &[&str]) -> String {
     let program = Path::new(env!("CARGO_BIN_EXE_kv-service")).with_file_name("simulator");
-    assert!(program.exists(), "{} is missing; run `make build` first", program.display());
+    assert!(program.exists(), "{} is missing; run `cargo build` first", program.display());
     let output = Command::new(program).arg("script").arg(script).args(flags).output().unwrap();
     assert!(output.status.success(), "{}: {}", script.display(), String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()

@@ -230,7 +230,7 @@ pub fn library_beside(program: &Path) -> io::Result<PathBuf> {
     let places = [directory.join("deps").join(LIBRARY), directory.join(LIBRARY)];
     places.into_iter().find(|path| path.exists()).ok_or_else(|| {
         let problem = format!(
-            "{LIBRARY} is not in {} or its subdirectory deps; build it with 'cargo build --release -p power-loss'",
+            "{LIBRARY} is not in {} or its subdirectory deps; build it with 'cargo build -p power-loss', in this profile",
             directory.display()
         );
         io::Error::new(io::ErrorKind::NotFound, problem)

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 /// Runs the first steps of a seed, asserts that nothing is found, and returns the summary.
 fn run_briefly(engine: &str, seed: &str) -> String {
     let soak = Path::new(env!("CARGO_BIN_EXE_soak"));
-    assert!(soak.with_file_name("kv-service").exists(), "build it first: cargo build --release --package kv-service");
+    assert!(soak.with_file_name("kv-service").exists(), "build it first: cargo build --bin kv-service");
     let out = TempDir::new().unwrap();
     let mut command = Command::new(soak);
     command.args(["--minutes", "0.05", "--engine", engine, "--seed", seed, "--out"]).arg(out.path());

@@ -268,3 +268,13 @@ mod needs_etcd {
         assert!(workspace.read("out/index.html").contains("etcd Version: 3."));
     }
 }
+
+#[test]
+fn a_development_build_is_not_measured_by_accident() {
+    let workspace = Workspace::new(ENDLESS_PLAN);
+    let program = workspace.path("node");
+    let write = "printf '#!/bin/sh\\necho kv-service 0.1.0, development build\\n' >$0 && chmod +x $0";
+    assert!(Command::new("sh").args(["-c", write]).arg(&program).status().unwrap().success());
+    let error = said(workspace.command(1, &program).output().unwrap(), false);
+    assert!(error.contains("node is a development build") && error.contains("--release"), "{error}");
+}

@@ -54,7 +54,7 @@ impl Workspace {
 
     fn compare_rounds(&self, rounds: u32) -> Command {
         let mut command = self.command(rounds, &program());
-        command.args(["--busy-max", "1.0"]);
+        command.args(["--busy-max", "1.0", "--allow-development-build"]);
         command
     }
 
@@ -101,7 +101,7 @@ fn program() -> PathBuf {
 /// Returns the program of another package. Cargo puts it beside `compare`.
 fn built(name: &str) -> PathBuf {
     let program = Path::new(env!("CARGO_BIN_EXE_compare")).with_file_name(name);
-    assert!(program.exists(), "{} is missing; run: cargo build --release --package {name}", program.display());
+    assert!(program.exists(), "{} is missing; run: cargo build --bin {name}", program.display());
     program
 }
 

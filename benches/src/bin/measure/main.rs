@@ -12,10 +12,6 @@ use benches::BoxError;
 use clap::{Parser, Subcommand};
 use tempfile::TempDir;
 
-/// The measurements use the allocator of `kv-service`.
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
-
 /// Measures whole replicas.
 #[derive(Parser)]
 struct Arguments {
@@ -46,6 +42,7 @@ enum Figure {
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     let Arguments { figure, engine, dir } = Arguments::parse();
+    benches::require_release_build()?;
     let directory = match dir {
         Some(dir) => TempDir::new_in(dir)?,
         None => TempDir::new()?,

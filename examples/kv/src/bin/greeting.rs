@@ -1,4 +1,4 @@
-//! Two writes and a read, on a cluster that `make cluster` started: `cargo run --release -p kv-examples --bin greeting`
+//! Two writes and a read, on a cluster that `make cluster` started: `cargo run --bin greeting`
 
 use kv_client::{Client, ClientError};
 

@@ -6,7 +6,7 @@
 //!   ada                                     txn ✗ ── watches ──────────────────────────────────────────────▶ gone ── txn ✓
 //! ```
 //!
-//! `cargo run --release --bin lock -- 127.0.0.1:7001` shows this on a cluster of development nodes.
+//! `cargo run --bin lock -- 127.0.0.1:7001` shows this on a cluster of development nodes.
 //!
 //! A holder that crashes loses the lock once its session has expired. A partitioned holder may not know yet that
 //! another client has the lock. So requests under the lock should contain its revision, which grows with every holder,

@@ -7,7 +7,7 @@
 //!   observer: scan, then watch from the scan's revision on ──▶ added and removed instances
 //! ```
 //!
-//! `cargo run --release --bin registry -- 127.0.0.1:7001` shows this on a cluster of development nodes.
+//! `cargo run --bin registry -- 127.0.0.1:7001` shows this on a cluster of development nodes.
 
 use std::collections::BTreeMap;
 use std::error::Error;

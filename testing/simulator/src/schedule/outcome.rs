@@ -92,7 +92,7 @@ impl fmt::Display for Failure {
             writeln!(f, "{line}")?;
         }
         write!(f, "{:#?}\n{}\n{} {}: {}\nto reproduce: ", self.knobs, self.plan, self.engine, self.case, self.what)?;
-        writeln!(f, "cargo run --release -p simulator -- --engine {} {} --trace", self.engine, self.case.flags())?;
+        writeln!(f, "cargo run --bin simulator -- --engine {} {} --trace", self.engine, self.case.flags())?;
         write!(f, "for a message diagram, replace --trace with --page FILE.html")
     }
 }

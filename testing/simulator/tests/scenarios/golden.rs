@@ -2,7 +2,7 @@
 //! again:
 //!
 //! ```console
-//! $ UPDATE_GOLDENFILES=1 cargo test --release -p simulator --test scenarios golden
+//! $ UPDATE_GOLDENFILES=1 cargo test --test scenarios golden
 //! ```
 
 use std::path::PathBuf;
