@@ -205,7 +205,7 @@ fn the_program_brings_the_settings_of_its_allocator() {
     let output =
         kv_service(&std::env::temp_dir(), "--version").env("MALLOC_CONF", "stats_print:true").output().unwrap();
     let report = String::from_utf8(output.stderr).unwrap();
-    for setting in ["config.malloc_conf: \"\"", "opt.narenas: 1\n", "opt.dirty_decay_ms: 1000 "] {
+    for setting in ["variable malloc_conf: \"narenas", "opt.narenas: 1\n", "opt.dirty_decay_ms: 1000 "] {
         assert!(report.contains(setting), "{setting} is missing: {report}");
     }
 }
