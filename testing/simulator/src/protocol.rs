@@ -130,7 +130,7 @@ pub struct CarriedEntries<'a> {
 }
 
 /// An engine that the simulator can run, check and describe.
-pub trait Protocol: Engine<Message: Clone + Eq + Hash> {
+pub trait Protocol: Engine<Message: Clone + Eq + Hash + Sync> {
     /// The invariants that this engine does not satisfy by design. Each is given by the name that starts its violation
     /// message.
     const SKIPPED_CHECKS: &'static [&'static str] = &[];
@@ -173,7 +173,7 @@ pub trait Protocol: Engine<Message: Clone + Eq + Hash> {
 }
 
 /// The same as [`Protocol`], for the messages of a protocol inside [`ProtocolEngine`].
-pub trait DescribedProtocol: consensus_api::Protocol<Message: Clone + Eq + Hash> {
+pub trait DescribedProtocol: consensus_api::Protocol<Message: Clone + Eq + Hash + Sync> {
     const SKIPPED_CHECKS: &'static [&'static str] = &[];
     const FAMILY: Family;
 

@@ -13,7 +13,7 @@ use super::{CarriedEntries, DurableClaims, Protocol};
 pub type AnyMessage = Box<dyn DescribedMessage>;
 
 /// The functions of [`Protocol`] and of the codec, as methods of a message.
-pub trait DescribedMessage: Any + fmt::Debug + Send {
+pub trait DescribedMessage: Any + fmt::Debug + Send + Sync {
     /// Calls [`Protocol::describe`].
     fn describe(&self) -> String;
     /// Calls [`Protocol::name`].
