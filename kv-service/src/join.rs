@@ -121,7 +121,7 @@ async fn call<R: DeserializeOwned>(
         let words = members.iter().map(|(endpoint, said)| format!("{endpoint}: {said}"));
         let words = words.collect::<Vec<_>>().join("; ");
         waiting_for.send_replace(format!("this node waits until a member adds it to the cluster ({words})"));
-        tokio::time::sleep(PAUSE).await;
+        runtime::time::sleep(PAUSE).await;
     }
 }
 

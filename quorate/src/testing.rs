@@ -8,7 +8,7 @@
 
 mod cluster;
 mod conformance;
-mod simulated_node;
+mod observer;
 mod simulation;
 
 pub use cluster::Cluster;

@@ -6,14 +6,16 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, Sender, SyncSender};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use bytes::Bytes;
 use consensus_api::{
     Applied, AppliedMembership, DigestTask, LogIndex, Record, SharedEntry, SnapshotId, SnapshotManifest, SnapshotStore,
     StateMachine, StoreError, Transport, WriteTask,
 };
 use parking_lot::Mutex;
+use runtime::time::Instant;
+use runtime::worker::{Receiver, Sender, SyncSender};
 
 use crate::backpressure::{Backpressure, RecentBatches};
 use crate::clock;
@@ -79,7 +81,8 @@ pub(crate) fn try_apply(
         if epoch != applier.epoch || !applier.machine.is_quick(entries) {
             return Ok(None);
         }
-        let (count, applied) = applier.apply(entries).map_err(fatal(FatalError::Machine))?;
+        let replies = applier.apply(entries).map_err(fatal(FatalError::Machine))?;
+        let (count, applied) = applier.publish(entries, replies).map_err(fatal(FatalError::Machine))?;
         entries.drain(..count);
         Ok(Some(applied))
     });
@@ -88,13 +91,15 @@ pub(crate) fn try_apply(
 
 /// Runs the applier's thread until [`ApplierJob::Finish`], until the senders are gone, or until the state machine
 /// fails, which is fatal.
-pub(crate) fn run(applier: &Mutex<Applier>, jobs: &Receiver<ApplierJob>) -> Result<(), FatalError> {
-    let mut put_back = None;
-    while let Some(job) = put_back.take().or_else(|| jobs.recv().ok()) {
-        if matches!(job, ApplierJob::Finish) {
-            break;
-        }
-        put_back = applier.lock().unless_failed(|applier| applier.execute(job, jobs))?;
+#[expect(
+    clippy::await_holding_lock,
+    reason = "a worker blocks instead of yielding, and the driver only tries the lock"
+)]
+pub(crate) async fn run(applier: &Mutex<Applier>, jobs: &Receiver<ApplierJob>) -> Result<(), FatalError> {
+    let mut next = jobs.recv().await.ok();
+    while let Some(job) = next.filter(|job| !matches!(job, ApplierJob::Finish)) {
+        let put_back = applier.lock().execute(job, jobs).await?;
+        next = if put_back.is_some() { put_back } else { jobs.recv().await.ok() };
     }
     applier.lock().unless_failed(|applier| applier.machine.flush().map_err(fatal(FatalError::Machine)))
 }
@@ -140,24 +145,46 @@ impl Applier {
 
     /// Executes a job, and batches it with any directly following jobs that also contain entries. Returns the first job
     /// that was dequeued but not executed.
-    fn execute(&mut self, job: ApplierJob, jobs: &Receiver<ApplierJob>) -> Result<Option<ApplierJob>, FatalError> {
+    async fn execute(
+        &mut self,
+        job: ApplierJob,
+        jobs: &Receiver<ApplierJob>,
+    ) -> Result<Option<ApplierJob>, FatalError> {
         let (iteration, began) = (job.iteration(), clock::now());
         self.watchdog.applier.set(Some(began));
         let mut put_back = None;
         match job {
-            ApplierJob::Apply { epoch, .. } | ApplierJob::ApplyNoops { epoch, .. } if epoch != self.epoch => {}
-            ApplierJob::ApplyNoops { .. } if self.has_drained() => {}
-            ApplierJob::ApplyNoops { run, .. } => self.apply_noops(run).map_err(fatal(FatalError::Machine))?,
-            ApplierJob::Apply { mut entries, .. } => {
+            ApplierJob::Apply { epoch, mut entries } if epoch == self.epoch => {
                 put_back = self.add_waiting(&mut entries, jobs);
-                let mut rest = &entries[..];
-                while !rest.is_empty() && !self.has_drained() {
-                    self.watchdog.applier.set(Some(clock::now()));
-                    let (count, applied) = self.apply(rest).map_err(fatal(FatalError::Machine))?;
-                    self.completions.send(Completion::Applied(applied));
-                    rest = &rest[count..];
-                }
+                self.apply_all(&entries).await?;
             }
+            job => self.unless_failed(|applier| applier.execute_other(job))?,
+        }
+        self.watchdog.applier.set(None);
+        self.watchdog.end(iteration, began);
+        Ok(put_back)
+    }
+
+    /// Applies entries in batches, and reports each batch.
+    async fn apply_all(&mut self, mut entries: &[SharedEntry]) -> Result<(), FatalError> {
+        while !entries.is_empty() && !self.has_drained() {
+            self.watchdog.applier.set(Some(clock::now()));
+            let replies = self.unless_failed(|it| it.apply(entries).map_err(fatal(FatalError::Machine)))?;
+            runtime::worker::returned().await;
+            let (count, applied) =
+                self.unless_failed(|it| it.publish(entries, replies).map_err(fatal(FatalError::Machine)))?;
+            self.completions.send(Completion::Applied(applied));
+            entries = &entries[count..];
+        }
+        Ok(())
+    }
+
+    /// Executes any job but the entries of the current epoch.
+    fn execute_other(&mut self, job: ApplierJob) -> Result<(), FatalError> {
+        match job {
+            ApplierJob::Apply { .. } => {}
+            ApplierJob::ApplyNoops { epoch, .. } if epoch != self.epoch || self.has_drained() => {}
+            ApplierJob::ApplyNoops { run, .. } => self.apply_noops(run).map_err(fatal(FatalError::Machine))?,
             ApplierJob::Install(manifest) => self.install(&manifest)?,
             ApplierJob::WriteTables(reply) => {
                 // The receiver may have ended.
@@ -174,9 +201,7 @@ impl Applier {
             // Ends the thread.
             ApplierJob::Finish => {}
         }
-        self.watchdog.applier.set(None);
-        self.watchdog.end(iteration, began);
-        Ok(put_back)
+        Ok(())
     }
 
     /// Returns whether the replica is stopping, and applies no further entries.
@@ -187,17 +212,16 @@ impl Applier {
     /// Adds the entries of the jobs that follow. Returns the first job of another kind.
     fn add_waiting(&self, entries: &mut Vec<SharedEntry>, jobs: &Receiver<ApplierJob>) -> Option<ApplierJob> {
         while entries.len() < ENTRIES_PER_BATCH_MAX {
-            match jobs.try_recv() {
-                Ok(ApplierJob::Apply { epoch, entries: more }) if epoch == self.epoch => entries.extend(more),
-                Ok(other) => return Some(other),
-                Err(_) => break,
+            match jobs.try_iter().next() {
+                Some(ApplierJob::Apply { epoch, entries: more }) if epoch == self.epoch => entries.extend(more),
+                other => return other,
             }
         }
         None
     }
 
-    /// Applies as many entries as the state machine takes in one batch. Returns their number.
-    fn apply(&mut self, entries: &[SharedEntry]) -> Result<(usize, AppliedHash), StoreError> {
+    /// Applies as many entries as the state machine takes in one batch. Returns their replies.
+    fn apply(&mut self, entries: &[SharedEntry]) -> Result<Vec<Bytes>, StoreError> {
         let entries = &entries[..entries.len().min(batch_max(entries[0].index))];
         let began = Instant::now();
         let replies = self.machine.apply(entries)?;
@@ -209,6 +233,12 @@ impl Applier {
         if commands > 0 {
             self.backpressure.set_cost(self.batches.add(took, commands));
         }
+        Ok(replies)
+    }
+
+    /// Passes the replies to the first entries to their proposers. Returns the number of these entries.
+    fn publish(&mut self, entries: &[SharedEntry], replies: Vec<Bytes>) -> Result<(usize, AppliedHash), StoreError> {
+        let count = replies.len();
         let applied = self.record_applied(count, entries[count - 1].index)?;
         self.wanted_replies.send(&*self.transport, entries, &replies);
         let responses = entries.iter().zip(replies).filter_map(|(entry, reply)| {

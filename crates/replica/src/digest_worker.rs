@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{self as threads, Receiver, Sender};
 
 use consensus_api::LogIndex;
+use runtime::worker::{self, Receiver, Sender};
 use tokio::sync::oneshot;
 
 use crate::applier::ApplierJob;
@@ -26,17 +26,17 @@ pub(crate) struct DigestWorker {
 
 impl DigestWorker {
     /// Runs until the replica stops or the tables cannot be read, which is fatal.
-    pub(crate) fn run(self) -> Result<(), FatalError> {
+    pub(crate) async fn run(self) -> Result<(), FatalError> {
         while !self.is_stopping.load(Ordering::Acquire)
-            && let Ok(first) = self.requests.recv()
+            && let Ok(first) = self.requests.recv().await
         {
             // All callers that are waiting share one digest. Later callers get the next digest, because this digest may
             // miss writes that they have seen.
             let replies: Vec<DigestReply> = [first].into_iter().chain(self.requests.try_iter()).flatten().collect();
-            let (sender, task) = threads::channel();
+            let (sender, task) = worker::channel();
             // If the applier has ended, the replica is about to stop.
             let _ = self.jobs.send(ApplierJob::Digest(sender));
-            let Ok(task) = task.recv() else { return Ok(()) };
+            let Ok(task) = task.recv().await else { return Ok(()) };
             let is_cancelled =
                 || self.is_stopping.load(Ordering::Relaxed) || replies.iter().all(oneshot::Sender::is_closed);
             if let Some(digest) = task(&is_cancelled).map_err(fatal(FatalError::Machine))? {

@@ -15,7 +15,6 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc as threads;
 use std::time::Duration;
 
 use consensus_api::{
@@ -24,7 +23,8 @@ use consensus_api::{
     SharedEntry, Transport, Write, WriteId, codec,
 };
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, watch};
+use runtime::worker;
+use tokio::sync::{Notify, mpsc, watch};
 
 use crate::applier::{self, Applier, ApplierJob};
 use crate::backpressure::Backpressure;
@@ -72,12 +72,12 @@ pub(crate) struct Driver<E: Engine> {
     pub(crate) requests: mpsc::Receiver<Request>,
     pub(crate) inbox: mpsc::Receiver<PeerMessage<E::Message>>,
     pub(crate) completions: mpsc::UnboundedReceiver<Completion>,
-    pub(crate) changes: threads::Sender<LogChange>,
+    pub(crate) changes: worker::Sender<LogChange>,
     pub(crate) applier: Arc<Mutex<Applier>>,
     /// The result of entries that this task applied itself, kept until it is reported to the engine.
     pub(crate) applied_here: Option<AppliedHash>,
-    pub(crate) jobs: threads::Sender<ApplierJob>,
-    pub(crate) log_reads: threads::Sender<LogRead>,
+    pub(crate) jobs: worker::Sender<ApplierJob>,
+    pub(crate) log_reads: worker::Sender<LogRead>,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) pending: Arc<Pending>,
     pub(crate) shared: SharedStatus,
@@ -135,6 +135,8 @@ pub(crate) struct StatusSnapshot {
 pub(crate) struct SharedStatus {
     pub(crate) status: Arc<watch::Sender<StatusSnapshot>>,
     pub(crate) role: Arc<watch::Sender<RoleChange>>,
+    /// Wakes the requests that wait for a leader in their order of arrival. The order of `role` is random.
+    pub(crate) role_changed: Arc<Notify>,
     pub(crate) applied_membership: Arc<Mutex<Option<AppliedMembership>>>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) watchdog: Arc<Watchdog>,
@@ -154,7 +156,22 @@ impl SharedStatus {
         let (status, role) = (watch::Sender::new(status), watch::Sender::new(role));
         let (status, role) = (Arc::new(status), Arc::new(role));
         let (applied_membership, counters, watchdog, wanted_replies, backpressure, versions) = Default::default();
-        SharedStatus { status, role, applied_membership, counters, watchdog, wanted_replies, backpressure, versions }
+        SharedStatus {
+            status,
+            role,
+            role_changed: Arc::default(),
+            applied_membership,
+            counters,
+            watchdog,
+            wanted_replies,
+            backpressure,
+            versions,
+        }
+    }
+
+    pub(crate) fn publish_role(&self, change: RoleChange) {
+        self.role.send_replace(change);
+        self.role_changed.notify_waiters();
     }
 
     pub(crate) fn read(&self) -> StatusSnapshot {
@@ -457,7 +474,7 @@ impl<E: Engine> ActionHandler<E::Message> for Driver<E> {
         if let Some(lost) = before.leader.filter(|leader| change.leader != Some(*leader)) {
             self.snapshots.on_leader_lost(lost);
         }
-        self.shared.role.send_replace(change);
+        self.shared.publish_role(change);
         Ok(())
     }
 

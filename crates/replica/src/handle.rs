@@ -20,8 +20,8 @@ use consensus_api::{
     Applied, AppliedMembership, EngineName, EngineSet, Era, Event, EventStream, LogIndex, Membership, NodeId, Permit,
     ReadMode, Rejection, ReplicaStatus, ReplicatedLog, RequestError, RequestId, RoleChange, StatusPredicate,
 };
+use runtime::time::{Instant, timeout_at};
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{Instant, timeout_at};
 
 use crate::backpressure::Admitted;
 use crate::clock;
@@ -51,7 +51,7 @@ pub struct Replica {
     /// How long one attempt of a repeatable request waits.
     pub(crate) attempt_timeout: Duration,
     pub(crate) requests: mpsc::Sender<Request>,
-    pub(crate) digests: std::sync::mpsc::SyncSender<Option<DigestReply>>,
+    pub(crate) digests: runtime::worker::SyncSender<Option<DigestReply>>,
     pub(crate) pending: Arc<Pending>,
     pub(crate) shared: SharedStatus,
     pub(crate) stopped: watch::Receiver<Option<Result<(), FatalError>>>,
@@ -126,6 +126,7 @@ impl Replica {
             Err(mpsc::error::TrySendError::Closed(_)) => return Err(self.stopped_error()),
         }
         tokio::select! {
+            biased;
             responded = timeout_at(deadline, response) => match responded {
                 Ok(Ok(response)) => Ok(Some(response)),
                 Ok(Err(_)) => Err(self.stopped_error()),
@@ -157,27 +158,24 @@ impl Replica {
         on_new_leader: OnNewLeader,
         request: impl Fn(RequestId) -> Request,
     ) -> Result<Option<Response>, RequestError> {
-        let mut role = self.shared.role.subscribe();
         let mut leader_deadline = None;
         loop {
-            role.mark_unchanged();
-            // Clone the receiver, so that the pause below still sees a change that `leader_replaced` has seen.
-            let changes = role.clone();
+            let role_changed = self.shared.role_changed.notified();
             let lost_with_leader = async {
                 match on_new_leader {
                     OnNewLeader::Wait => std::future::pending().await,
-                    OnNewLeader::GiveUp => leader_replaced(changes).await,
+                    OnNewLeader::GiveUp => leader_replaced(&self.shared).await,
                 }
             };
             let abandoned = async {
-                tokio::select! { () = lost_with_leader => {}, () = tokio::time::sleep(attempt_timeout) => {} }
+                tokio::select! { biased; () = lost_with_leader => {}, () = runtime::time::sleep(attempt_timeout) => {} }
             };
             match self.request_once(deadline, abandoned, awaits, &request).await? {
                 Some(Response::Rejected(reason @ (Rejection::NoLeader | Rejection::NotLeader { .. }))) => {
                     let now = Instant::now();
                     let until = *leader_deadline.get_or_insert((now + self.attempt_timeout).min(deadline));
-                    // Try again after the pause, whatever ended it. The sender of roles lives as long as this handle.
-                    let _ = timeout_at((now + RETRY_PAUSE).min(until), role.changed()).await;
+                    // Try again after the pause, whatever ended it.
+                    let _ = timeout_at((now + RETRY_PAUSE).min(until), role_changed).await;
                     if Instant::now() >= until {
                         return Err(reason.into());
                     }
@@ -212,7 +210,7 @@ impl Replica {
             let members = self.shared.status.borrow().engine.membership.members.len();
             match backpressure.admit(self.unapplied_entries(), members, budget) {
                 None if backpressure.is_measured() => return Err(Rejection::Busy),
-                None if waited < budget && self.pending.stopped().is_none() => tokio::time::sleep(RETRY_PAUSE).await,
+                None if waited < budget && self.pending.stopped().is_none() => runtime::time::sleep(RETRY_PAUSE).await,
                 admitted => return Ok(admitted),
             }
             waited += RETRY_PAUSE;
@@ -243,7 +241,7 @@ impl Replica {
         let again = (Instant::now() + pause).min(deadline);
         // Try again after the pause, whatever ended it.
         let _ = timeout_at(again, async {
-            tokio::select! { _ = role.changed() => {}, _ = status.wait_for(has_changed) => {} }
+            tokio::select! { biased; _ = role.changed() => {}, _ = status.wait_for(has_changed) => {} }
         })
         .await;
     }
@@ -266,18 +264,17 @@ impl Replica {
 }
 
 /// Completes [`NEW_LEADER_GRACE`] after another leader was elected.
-async fn leader_replaced(mut role: watch::Receiver<RoleChange>) {
-    // Borrow only once. A second borrow would queue behind the engine's task, which may be waiting for the first borrow
-    // to release the lock: a deadlock.
-    let current = *role.borrow();
+async fn leader_replaced(shared: &SharedStatus) {
+    let mut changed = shared.role_changed.notified();
+    let current = *shared.role.borrow();
     let elected = |role: &RoleChange| {
         role.leader.is_some() && (role.leader, role.ballot.round) != (current.leader, current.ballot.round)
     };
-    if role.wait_for(elected).await.is_err() {
-        // The replica has stopped, and its shutdown fails all pending requests.
-        std::future::pending::<()>().await;
+    while !elected(&shared.role.borrow()) {
+        changed.await;
+        changed = shared.role_changed.notified();
     }
-    tokio::time::sleep(NEW_LEADER_GRACE).await;
+    runtime::time::sleep(NEW_LEADER_GRACE).await;
 }
 
 pub(crate) fn millis(duration: Duration) -> u64 {
@@ -397,8 +394,8 @@ impl ReplicatedLog for Replica {
     async fn digest(&self) -> Result<(LogIndex, [u8; 32]), RequestError> {
         let (reply, digest) = oneshot::channel();
         self.digests.try_send(Some(reply)).map_err(|error| match error {
-            std::sync::mpsc::TrySendError::Full(_) => Rejection::Busy.into(),
-            std::sync::mpsc::TrySendError::Disconnected(_) => self.stopped_error(),
+            runtime::worker::TrySendError::Full(_) => Rejection::Busy.into(),
+            runtime::worker::TrySendError::Disconnected(_) => self.stopped_error(),
         })?;
         digest.await.map_err(|_| self.stopped_error())
     }
@@ -539,7 +536,7 @@ mod tests {
         let (write, ()) = tokio::join!(harness.replica.propose(Bytes::from("x"), TEST_TIMEOUT), async {
             let Request::Propose { id, .. } = harness.next_request().await else { panic!("not a write") };
             harness.set_role(led_by(3));
-            tokio::time::sleep(4 * NEW_LEADER_GRACE).await;
+            runtime::time::sleep(4 * NEW_LEADER_GRACE).await;
             harness.applied(id, b"done");
         });
         assert_eq!(write.unwrap().reply, "done");

@@ -88,15 +88,14 @@ mod versions;
 mod watchdog;
 mod writer;
 
-use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::mpsc as threads;
 
 use consensus_api::{
     Engine, EngineConfig, LogIndex, LogRead, Membership, MonoTime, StoreError, StoreIdent, StoreStart, Transport,
 };
 use parking_lot::Mutex;
+use runtime::worker;
 use tokio::sync::{mpsc, watch};
 
 use crate::applier::{Applier, ApplierJob};
@@ -154,8 +153,7 @@ const INBOX_MAX: usize = 4096;
 
 /// Returns a new, random [boot id](consensus_api::EngineConfig::boot) for a process that starts on this store.
 pub fn new_boot_id(ident: &StoreIdent) -> u64 {
-    // The keys of a `RandomState` come from the operating system, and differ with each call.
-    let incarnation = RandomState::new().hash_one(ident.owner.node);
+    let incarnation = runtime::random();
     StoreStart { store: ident.store, boots: ident.boots, incarnation }.boot_id()
 }
 
@@ -226,20 +224,20 @@ pub fn start<E: Engine>(config: ReplicaConfig, parts: Parts) -> Result<Replica, 
         consistency: ConsistencyCheck::new(node, version, (&applied).into()),
         hashes_sent_at: MonoTime::default(),
     };
-    let driver = tokio::spawn(driver.run());
-    tokio::spawn(supervise(driver, transport, workers, shutdown, pending.clone(), stopped_sender, receiver_task));
+    let driver = runtime::spawn(driver.run());
+    runtime::spawn(supervise(driver, transport, workers, shutdown, pending.clone(), stopped_sender, receiver_task));
     Ok(Replica { engines, node, attempt_timeout, requests: request_sender, digests, pending, shared, stopped })
 }
 
 /// The threads beside the engine's task, and the channels to them.
 struct Threads {
     workers: Vec<Worker>,
-    changes: threads::Sender<LogChange>,
+    changes: worker::Sender<LogChange>,
     applier: Arc<Mutex<Applier>>,
-    jobs: threads::Sender<ApplierJob>,
-    log_reads: threads::Sender<LogRead>,
+    jobs: worker::Sender<ApplierJob>,
+    log_reads: worker::Sender<LogRead>,
     snapshots: SnapshotHandle,
-    digests: threads::SyncSender<Option<DigestReply>>,
+    digests: worker::SyncSender<Option<DigestReply>>,
     shutdown: Shutdown,
 }
 
@@ -254,11 +252,11 @@ fn start_threads(
 ) -> Result<Threads, ReplicaError> {
     let Parts { log, transport, mut machine, snapshots: store } = parts;
     let table_writer = machine.table_writer();
-    let (changes, change_receiver) = threads::channel();
-    let (jobs, job_receiver) = threads::channel();
-    let (log_reads, log_read_receiver) = threads::channel();
-    let (installed_sender, installed) = threads::channel();
-    let (digests, digest_requests) = threads::sync_channel(DIGEST_REQUESTS_MAX);
+    let (changes, change_receiver) = worker::channel();
+    let (jobs, job_receiver) = worker::channel();
+    let (log_reads, log_read_receiver) = worker::channel();
+    let (installed_sender, installed) = worker::channel();
+    let (digests, digest_requests) = worker::sync_channel(DIGEST_REQUESTS_MAX);
     let is_stopping = Arc::new(AtomicBool::new(false));
     let applied = Arc::new(AtomicU64::new(applied.0));
     let deps = SnapshotDeps {
@@ -305,22 +303,22 @@ fn start_threads(
     let mut workers = vec![
         thread("writer", completions, {
             let (log, completions, counters) = (log.clone(), completions.clone(), shared.counters.clone());
-            move || writer::run(&*log, &change_receiver, &completions, &counters)
+            async move || writer::run(&*log, &change_receiver, &completions, &counters).await
         })?,
         thread("reader", completions, {
             let completions = completions.clone();
-            move || reader::run(&*log, &log_read_receiver, &completions)
+            async move || reader::run(&*log, &log_read_receiver, &completions).await
         })?,
         thread("applier", completions, {
             let applier = applier.clone();
-            move || applier::run(&applier, &job_receiver)
+            async move || applier::run(&applier, &job_receiver).await
         })?,
-        thread("snapshots", completions, move || snapshot_worker.run())?,
-        thread("transfers", completions, move || transfer_worker.run())?,
-        thread("digest", completions, move || digest_worker.run())?,
+        thread("snapshots", completions, async move || snapshot_worker.run().await)?,
+        thread("transfers", completions, async move || transfer_worker.run().await)?,
+        thread("digest", completions, async move || digest_worker.run().await)?,
     ];
     if let Some(write) = table_writer {
-        workers.push(thread("table-writer", completions, move || write().map_err(fatal(FatalError::Machine)))?);
+        workers.push(thread("table-writer", completions, async move || write().map_err(fatal(FatalError::Machine)))?);
     }
     Ok(Threads { workers, changes, applier, jobs, log_reads, snapshots, digests, shutdown })
 }
@@ -328,11 +326,11 @@ fn start_threads(
 fn spawn_receiver<E: Engine>(
     transport: Arc<dyn Transport>,
     inbox: mpsc::Sender<PeerMessage<E::Message>>,
-    tasks: threads::SyncSender<TransferTask>,
+    tasks: worker::SyncSender<TransferTask>,
     watchdog: Arc<Watchdog>,
     completions: Completions,
-) -> tokio::task::JoinHandle<()> {
-    tokio::spawn(async move {
+) -> runtime::task::JoinHandle<()> {
+    runtime::spawn(async move {
         let _guard = ExitGuard { worker: "receiver", completions };
         receiver::run::<E>(transport, inbox, tasks, watchdog).await;
     })

@@ -10,7 +10,7 @@ use consensus_api::{
     AppliedMembership, MemberChange, MemberError, Permit, ReadMode, Rejection, ReplicaStatus, ReplicatedLog,
     RequestError, Unconditional, membership_change,
 };
-use tokio::time::{Instant, timeout_at};
+use runtime::time::{Instant, timeout_at};
 
 /// The members that are in force while no change is in progress.
 pub struct StableMembers<'a> {

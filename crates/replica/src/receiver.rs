@@ -2,10 +2,10 @@
 //! the transfers thread, and all other messages go to the engine's task, in order.
 
 use std::sync::Arc;
-use std::sync::mpsc::SyncSender;
 
 use consensus_api::codec::CodecError;
 use consensus_api::{Engine, Incoming, Lane, LogIndex, NodeId, Transport, codec};
+use runtime::worker::SyncSender;
 use tokio::sync::mpsc::Sender;
 
 use crate::clock;

@@ -51,7 +51,7 @@ pub async fn fetch_snapshot<N: SnapshotStore>(
         if !transport.receive(&mut batch).await {
             return Err(ReplicaError::Snapshots("the transport was closed before a snapshot arrived".into()));
         }
-        let handled = tokio::task::spawn_blocking(move || {
+        let handled = runtime::task::spawn_blocking(move || {
             let outcome = batch.iter().try_for_each(|incoming| fetch.on_message(clock::now(), incoming));
             outcome.map(|()| fetch)
         });

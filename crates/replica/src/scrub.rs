@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::{ScrubStep, StoreError};
-use tokio::time::sleep;
+use runtime::time::sleep;
 
 /// The default rate of the regular passes, in bytes per second.
 pub const BYTES_PER_SECOND_DEFAULT: u64 = 4 << 20;
@@ -54,6 +54,7 @@ impl ScrubSettings {
     /// Runs the regular passes until the log or the tables turn out to be damaged, and describes that damage.
     pub async fn until_damaged(&self) -> String {
         tokio::select! {
+            biased;
             damage = self.scrub_regularly() => damage,
             damage = self.watch_tables() => damage,
         }
@@ -92,7 +93,7 @@ impl ScrubSettings {
 pub async fn run_pass(store: &dyn Scrub, bytes_per_second: Option<NonZeroU64>) -> Result<ScrubReport, StoreError> {
     let (mut pass, mut report) = (store.begin(), ScrubReport::default());
     loop {
-        let stepping = tokio::task::spawn_blocking(move || pass().map(|step| (step, pass)));
+        let stepping = runtime::task::spawn_blocking(move || pass().map(|step| (step, pass)));
         let (step, rest) = stepping.await.map_err(StoreError::recoverable)??;
         pass = rest;
         match step {
@@ -114,7 +115,7 @@ pub async fn run_pass(store: &dyn Scrub, bytes_per_second: Option<NonZeroU64>) -
 
 #[cfg(test)]
 mod tests {
-    use tokio::time::Instant;
+    use runtime::time::Instant;
 
     use super::*;
 

@@ -24,7 +24,6 @@ mod transfer_worker;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{self as threads, Sender, SyncSender};
 
 use bytes::Bytes;
 use consensus_api::{
@@ -32,6 +31,7 @@ use consensus_api::{
     StoreError, Transport,
 };
 use parking_lot::Mutex;
+use runtime::worker::{self, Sender, SyncSender};
 
 pub use crate::snapshots::installations::Installations;
 pub use crate::snapshots::policy::{SnapshotPolicy, SnapshotSettings, trim_target};
@@ -60,7 +60,7 @@ pub(crate) struct SnapshotDeps {
     pub(crate) completions: Completions,
     /// The applied index.
     pub(crate) applied: Arc<AtomicU64>,
-    pub(crate) installed: threads::Receiver<Installed>,
+    pub(crate) installed: worker::Receiver<Installed>,
 }
 
 /// Builds the driver's side and the two workers. The newest snapshot covers `newest`.
@@ -72,8 +72,8 @@ pub(crate) fn build(
     let SnapshotDeps { store, log, transport, jobs, completions, applied: shared, installed } = deps;
     let applied = LogIndex(shared.load(Ordering::Acquire));
     let log_needed_from = LogNeededFrom::default();
-    let (requests, request_receiver) = threads::channel();
-    let (tasks, task_receiver) = threads::sync_channel(TASKS_MAX);
+    let (requests, request_receiver) = worker::channel();
+    let (tasks, task_receiver) = worker::sync_channel(TASKS_MAX);
     let snapshot_worker = SnapshotWorker {
         requests: request_receiver,
         store: store.clone(),

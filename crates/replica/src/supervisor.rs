@@ -1,12 +1,14 @@
 //! Starts the threads of a replica so that their failures are reported, and ends them in order when the replica stops.
 
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::mpsc as threads;
-use std::thread::JoinHandle;
+use std::task::Poll;
+
 use std::time::Duration;
 
 use consensus_api::{LogIndex, Transport};
+use runtime::worker;
 use tokio::sync::{oneshot, watch};
 
 use crate::applier::ApplierJob;
@@ -26,21 +28,21 @@ const HANG_TIMEOUT: Duration = Duration::from_secs(5);
 /// A worker thread.
 pub(crate) struct Worker {
     name: &'static str,
-    thread: JoinHandle<Result<(), FatalError>>,
+    outcome: worker::Receiver<Result<(), FatalError>>,
 }
 
 impl Worker {
     /// Waits until the thread has ended. The error says why the replica must stop.
-    fn join(self) -> Result<(), FatalError> {
-        self.thread.join().unwrap_or(Err(FatalError::WorkerEnded { worker: self.name }))
+    async fn join(self) -> Result<(), FatalError> {
+        self.outcome.recv().await.unwrap_or(Err(FatalError::WorkerEnded { worker: self.name }))
     }
 }
 
 /// Stops the threads that need a message to exit. The other threads exit when their channel closes.
 pub(crate) struct Shutdown {
-    pub(crate) jobs: threads::Sender<ApplierJob>,
-    pub(crate) tasks: threads::SyncSender<TransferTask>,
-    pub(crate) digests: threads::SyncSender<Option<DigestReply>>,
+    pub(crate) jobs: worker::Sender<ApplierJob>,
+    pub(crate) tasks: worker::SyncSender<TransferTask>,
+    pub(crate) digests: worker::SyncSender<Option<DigestReply>>,
     pub(crate) is_stopping: Arc<AtomicBool>,
     pub(crate) watchdog: Arc<Watchdog>,
     /// The applied index.
@@ -49,13 +51,12 @@ pub(crate) struct Shutdown {
 
 impl Shutdown {
     /// Tells the threads to exit. Blocks while a queue is full.
-    #[allow(clippy::disallowed_methods)] // Runs on a thread that may wait.
-    fn run(self) {
+    async fn run(self) {
         self.is_stopping.store(true, Ordering::Release);
         // The threads may have ended already.
         let _ = self.jobs.send(ApplierJob::Finish);
-        let _ = self.tasks.send(TransferTask::Finish);
-        let _ = self.digests.send(None);
+        let _ = self.tasks.send(TransferTask::Finish).await;
+        let _ = self.digests.send(None).await;
     }
 
     /// Ends the workers, and returns the first error of a worker. Gives up if the state machine hangs.
@@ -64,14 +65,18 @@ impl Shutdown {
         watchdog.stop.set(Some(clock::now()));
         let (sender, mut joined) = oneshot::channel();
         // A runtime waits for its own blocking threads when it is dropped, so a hung worker would keep the process alive.
-        let joining = std::thread::Builder::new().name("shutdown".into()).spawn(move || {
-            self.run();
-            let _ = sender.send(workers.into_iter().map(Worker::join).fold(Ok(()), Result::and));
+        let joining = worker::spawn("shutdown", async move || {
+            self.run().await;
+            let mut outcome = Ok(());
+            for worker in workers {
+                outcome = outcome.and(worker.join().await);
+            }
+            let _ = sender.send(outcome);
         });
         let ended = FatalError::WorkerEnded { worker: "shutdown" };
         joining.map_err(|_| ended.clone())?;
         loop {
-            match tokio::time::timeout(HANG_TIMEOUT, &mut joined).await {
+            match runtime::time::timeout(HANG_TIMEOUT, &mut joined).await {
                 Ok(outcome) => return outcome.unwrap_or(Err(ended)),
                 Err(_) if watchdog.stalls().applier < HANG_TIMEOUT => {}
                 Err(_) => return Err(FatalError::MachineHangs { applied: LogIndex(applied.load(Ordering::Acquire)) }),
@@ -84,18 +89,20 @@ impl Shutdown {
 pub(crate) fn thread(
     worker: &'static str,
     completions: &Completions,
-    work: impl FnOnce() -> Result<(), FatalError> + Send + 'static,
+    work: impl AsyncFnOnce() -> Result<(), FatalError> + Send + 'static,
 ) -> Result<Worker, std::io::Error> {
     let completions = completions.clone();
-    let thread = std::thread::Builder::new().name(worker.into()).spawn(move || {
+    let outcome = worker::spawn(worker, async move || {
         let _guard = ExitGuard { worker, completions: completions.clone() };
-        let outcome = catch_panic(work).unwrap_or_else(|message| Err(FatalError::WorkerPanicked { worker, message }));
+        let mut work = std::pin::pin!(work());
+        let panicked = |message| Poll::Ready(Err(FatalError::WorkerPanicked { worker, message }));
+        let outcome = poll_fn(|context| catch_panic(|| work.as_mut().poll(context)).unwrap_or_else(panicked)).await;
         if let Err(reason) = &outcome {
             completions.send(Completion::Fatal(reason.clone()));
         }
         outcome
     })?;
-    Ok(Worker { name: worker, thread })
+    Ok(Worker { name: worker, outcome })
 }
 
 /// Reports on drop that a worker has exited. After a normal shutdown nothing receives the report, and after an error
@@ -114,13 +121,13 @@ impl Drop for ExitGuard {
 /// Waits for the engine's task to exit, then shuts the rest down in order: applies and flushes committed entries, fails
 /// pending requests, and closes the transport.
 pub(crate) async fn supervise(
-    driver: tokio::task::JoinHandle<Result<(), FatalError>>,
+    driver: runtime::task::JoinHandle<Result<(), FatalError>>,
     transport: Arc<dyn Transport>,
     workers: Vec<Worker>,
     shutdown: Shutdown,
     pending: Arc<Pending>,
     stopped: watch::Sender<Option<Result<(), FatalError>>>,
-    receiver_task: tokio::task::JoinHandle<()>,
+    receiver_task: runtime::task::JoinHandle<()>,
 ) {
     let outcome = driver.await.unwrap_or_else(|panic| Err(FatalError::EnginePanicked { message: panic.to_string() }));
     // The driver has exited, so this is the only place that can report a thread's error.

@@ -6,7 +6,7 @@
 use std::pin::Pin;
 use std::time::Duration;
 
-use tokio::time::{Instant, Sleep, sleep};
+use runtime::time::{Instant, Sleep, sleep};
 
 pub(crate) struct Timer {
     sleep: Pin<Box<Sleep>>,
@@ -33,7 +33,7 @@ impl Timer {
 
 #[cfg(test)]
 mod tests {
-    use tokio::time::timeout;
+    use runtime::time::timeout;
 
     use super::*;
 

@@ -2,10 +2,9 @@
 //!
 //! While the disk is busy the next batch forms. So batches grow with the load, and a single write starts at once.
 
-use std::sync::mpsc::Receiver;
-use std::time::Instant;
-
 use consensus_api::{LogId, LogStore, Write};
+use runtime::time::Instant;
+use runtime::worker::Receiver;
 
 use crate::completions::{Completion, Completions};
 use crate::counters::Counters;
@@ -21,32 +20,32 @@ const WRITES_PER_GROUP_MAX: usize = 1024;
 
 /// Runs until the senders are gone or the store fails. A failure is fatal: after a failed fsync the state of the disk
 /// is unknown.
-pub(crate) fn run(
+pub(crate) async fn run(
     log: &dyn LogStore,
     changes: &Receiver<LogChange>,
     completions: &Completions,
     counters: &Counters,
 ) -> Result<(), FatalError> {
     let mut group = Vec::new();
-    while let Ok(first) = changes.recv() {
+    while let Ok(first) = changes.recv().await {
         let waiting = changes.try_iter().take(WRITES_PER_GROUP_MAX - 1);
         for change in [first].into_iter().chain(waiting) {
             match change {
                 LogChange::Write(write) => group.push(write),
                 LogChange::Trim(base) => {
-                    write(log, &mut group, completions, counters)?;
+                    write(log, &mut group, completions, counters).await?;
                     log.trim(base).map_err(fatal(FatalError::LogTrim))?;
                     counters.stored.lock().trim(base.index);
                     completions.send(Completion::Trimmed(base));
                 }
             }
         }
-        write(log, &mut group, completions, counters)?;
+        write(log, &mut group, completions, counters).await?;
     }
     Ok(())
 }
 
-fn write(
+async fn write(
     log: &dyn LogStore,
     group: &mut Vec<Write>,
     completions: &Completions,
@@ -57,6 +56,7 @@ fn write(
     group.iter_mut().for_each(|write| write.skip_through(base));
     let began = Instant::now();
     log.write(group).map_err(fatal(FatalError::LogWrite))?;
+    runtime::worker::returned().await;
     counters.sync_durations.lock().record(began.elapsed());
     counters.stored.lock().write(group);
     group.clear();

@@ -11,10 +11,10 @@ use kv_cli::stop::Stop;
 use kv_core::Service;
 use kv_core::certificates::Certificates;
 use kv_core::listener::{Listener, ListenerConfig};
-use kv_server::http::{self, HttpThreads};
+use kv_server::http::{self};
 use kv_server::native;
+use runtime::ThreadPool;
 use tokio::sync::{Notify, watch};
-use tokio::task::JoinSet;
 
 use crate::config::NodeConfig;
 use crate::error::ServiceError;
@@ -29,7 +29,8 @@ pub(super) struct Ports {
     http: Arc<Listener>,
     etcd: Option<EtcdPort>,
     native: Arc<Listener>,
-    http_threads: HttpThreads,
+    /// A large HTTP request takes milliseconds to parse and encode, so these threads steal work from each other.
+    http_threads: ThreadPool,
 }
 
 impl Ports {
@@ -37,7 +38,7 @@ impl Ports {
     /// reported before anything is written.
     pub(super) async fn bind(config: &NodeConfig) -> Result<(Ports, Certificates), ServiceError> {
         let http_threads =
-            HttpThreads::start().map_err(ServiceError::io("cannot start the threads of the HTTP server"))?;
+            ThreadPool::per_cpu("http").map_err(ServiceError::io("cannot start the threads of the HTTP server"))?;
         let (address, per_address_max) = (config.http, config.connections_per_address);
         let binding =
             Listener::bind(ListenerConfig { address, files_max: file_limit::http_connections_max(), per_address_max });
@@ -79,21 +80,20 @@ impl Ports {
         progress: &watch::Sender<String>,
         stop: &mut Stop,
     ) -> Option<R> {
-        let mut temporary_server = JoinSet::new();
         let (listener, router) = (self.http.clone(), http::waiting_router(progress.subscribe()));
         let step_waits = Arc::new(Notify::new());
         let may_serve = step_waits.clone();
         let server = async move {
             // A timeout means that the step blocks.
-            let _ = tokio::time::timeout(SILENCE_MAX, may_serve.notified()).await;
+            let _ = runtime::time::timeout(SILENCE_MAX, may_serve.notified()).await;
             http::serve(&listener, router, Box::pin(std::future::pending())).await;
         };
-        temporary_server.spawn_on(server, self.http_threads.handle());
-        temporary_server.spawn_on(exit_if_stop_is_ignored(), self.http_threads.handle());
+        let temporary_server = self.http_threads.handle().spawn(server).abort_on_drop();
+        let _exit = self.http_threads.handle().spawn(exit_if_stop_is_ignored()).abort_on_drop();
         let _etcd_server = self.etcd.as_ref().map(|etcd| etcd.spawn_while_starting(progress.subscribe()));
         let serving = async {
             step_waits.notify_one();
-            temporary_server.join_next().await
+            std::future::pending::<()>().await
         };
         let outcome = tokio::select! {
             // Poll the step first. If it completes quickly, no connection may reach the temporary server: the
@@ -134,7 +134,7 @@ impl Ports {
 async fn exit_if_stop_is_ignored() {
     let Ok(mut stop) = Stop::listen(false) else { return std::future::pending().await };
     let reason = stop.requested().await;
-    tokio::time::sleep(STOP_DELAY_MAX).await;
+    runtime::time::sleep(STOP_DELAY_MAX).await;
     crate::telemetry::print_last_line(format!("stopped during a slow step of the start: {reason:?}"));
     std::process::exit(0)
 }

@@ -12,9 +12,9 @@ use h2::{RecvStream, SendStream};
 use hyper::Request;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, TE};
 use prost::Message;
+use runtime::net::TcpStream;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 /// The number of bytes that a server may send ahead, per connection and per request.
@@ -151,9 +151,14 @@ fn heads(scheme: &str, address: &str) -> Result<Vec<Request<()>>, GrpcError> {
 }
 
 async fn connect_tcp(address: &str) -> Result<TcpStream, GrpcError> {
-    let stream = TcpStream::connect(address).await.map_err(GrpcError::Connect)?;
-    stream.set_nodelay(true).map_err(GrpcError::Connect)?;
-    Ok(stream)
+    let mut failure = io::ErrorKind::AddrNotAvailable.into();
+    for socket in runtime::net::lookup_host(address).await.map_err(GrpcError::Connect)? {
+        match TcpStream::connect(socket).await {
+            Ok(stream) => return Ok(stream),
+            Err(error) => failure = error,
+        }
+    }
+    Err(GrpcError::Connect(failure))
 }
 
 async fn handshake(
@@ -163,7 +168,7 @@ async fn handshake(
     settings.initial_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
     let (requests, connection) = settings.handshake(socket).await?;
     // The task ends when the channel and its last call are dropped. If the connection fails, the next request says why.
-    tokio::spawn(connection);
+    runtime::spawn(connection);
     Ok(requests)
 }
 

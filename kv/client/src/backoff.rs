@@ -1,6 +1,5 @@
 //! Exponential backoff with jitter.
 
-use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 /// A retry delay that doubles with each attempt, from `min` up to `max`.
@@ -19,11 +18,6 @@ impl Backoff {
         // The cast is exact: every delay in microseconds fits in a `u64`.
         half + Duration::from_micros(random % (half.as_micros() as u64 + 1))
     }
-}
-
-/// Returns a random number, derived from the hash keys that the standard library gets from the operating system.
-pub(crate) fn random() -> u64 {
-    RandomState::new().hash_one(0_u8)
 }
 
 #[cfg(test)]

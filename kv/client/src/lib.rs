@@ -81,6 +81,8 @@ mod backoff;
 mod client;
 mod error;
 pub mod http;
+mod resolver;
+mod staggered;
 mod tls;
 
 pub use client::{Client, ClientBuilder, ClientError, Scan, Watch};

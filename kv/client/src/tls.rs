@@ -144,7 +144,7 @@ impl ClientTls {
         let last = || self.config.lock();
         if let Some(files) = self.files.clone() {
             let has_certificate = self.has_certificate;
-            match tokio::task::spawn_blocking(move || read_config(&files, has_certificate)).await {
+            match runtime::task::spawn_blocking(move || read_config(&files, has_certificate)).await {
                 Ok(Ok(config)) => *last() = config,
                 Ok(Err(error)) => tracing::debug!(%error, "certificates not reloaded"),
                 // The runtime is shutting down.

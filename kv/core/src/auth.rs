@@ -214,7 +214,7 @@ impl Auth {
             return false;
         }
         let has_caught_up =
-            matches!(tokio::time::timeout(CATCH_UP_TIMEOUT, self.barrier.pass(CATCH_UP_TIMEOUT)).await, Ok(Ok(())));
+            matches!(runtime::time::timeout(CATCH_UP_TIMEOUT, self.barrier.pass(CATCH_UP_TIMEOUT)).await, Ok(Ok(())));
         self.has_caught_up.fetch_or(has_caught_up, Ordering::Release);
         has_caught_up
     }

@@ -153,7 +153,7 @@ impl Backend {
         entry: Result<Bytes, CodecError>,
         timeout: Duration,
     ) -> Result<Option<Bytes>, Error> {
-        let (entry, since) = (entry.map_err(too_large)?, tokio::time::Instant::now());
+        let (entry, since) = (entry.map_err(too_large)?, runtime::time::Instant::now());
         let applied = self.log.propose_with_early_reply(entry, timeout).await;
         let applied = applied.map_err(|error| self.write_error(error))?;
         if applied.reply != AUTH_CHANGED_REPLY {

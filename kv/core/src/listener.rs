@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::runtime::Handle;
+use runtime::net::{Incoming, TcpListener};
+use runtime::task::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::auth::Caller;
@@ -192,7 +192,7 @@ impl Listener {
         let Limits { slots, connections } = &self.limits;
         // Enlarge the backlog, because a client that finds it full retries only after a second. A failure just leaves
         // the backlog shorter.
-        let _ = rustix::net::listen(&self.listener, HTTP_CONNECTIONS_MAX as i32);
+        let _ = self.listener.configure(|socket| Ok(rustix::net::listen(socket, HTTP_CONNECTIONS_MAX as i32)?));
         let stopping = watch::Sender::new(());
         let mut stop = pin!(stop);
         loop {
@@ -200,8 +200,6 @@ impl Listener {
                 biased;
                 () = &mut stop => break,
                 (stream, from, slot) = accept(&self.listener, slots) => {
-                    // The thread that serves the connection also polls its socket.
-                    let Ok(stream) = stream.into_std() else { continue };
                     let counted = connections.add(from.ip().to_canonical());
                     let serving = serve_connection(stream, counted.clone(), handler.clone(), self.tls.clone(), stopping.subscribe());
                     let runtime = self.threads.as_ref().map_or_else(Handle::current, |threads| threads.next().clone());
@@ -211,7 +209,7 @@ impl Listener {
         }
         stopping.send_replace(());
         // Each connection holds a receiver, so `closed` completes when all connections are closed.
-        if tokio::time::timeout(STOP_GRACE, stopping.closed()).await.is_err() {
+        if runtime::time::timeout(STOP_GRACE, stopping.closed()).await.is_err() {
             tracing::warn!("connections closed with requests in progress");
         }
     }
@@ -226,14 +224,15 @@ fn warn_if_exposed(address: SocketAddr, requires_tls: bool) {
 /// Serves a connection until it closes or is evicted, and then releases its slot.
 async fn until_evicted(serving: impl Future<Output = ()>, counted: Arc<Connection>, _slot: OwnedSemaphorePermit) {
     tokio::select! {
-        () = serving => {}
+        biased;
         () = counted.evicted() => tracing::debug!("connection evicted"),
+        () = serving => {}
     }
 }
 
 /// Accepts the next connection, and then waits for a free slot. If it took the slot first, an idle port could hold the
 /// last slot while a busy port needs it.
-async fn accept(listener: &TcpListener, slots: &Arc<Semaphore>) -> (TcpStream, SocketAddr, OwnedSemaphorePermit) {
+async fn accept(listener: &TcpListener, slots: &Arc<Semaphore>) -> (Incoming, SocketAddr, OwnedSemaphorePermit) {
     loop {
         match listener.accept().await {
             Ok((stream, from)) => {
@@ -243,14 +242,14 @@ async fn accept(listener: &TcpListener, slots: &Arc<Semaphore>) -> (TcpStream, S
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection");
-                tokio::time::sleep(ACCEPT_DELAY).await;
+                runtime::time::sleep(ACCEPT_DELAY).await;
             }
         }
     }
 }
 
 /// Sets the options of a socket. An error means that the connection is gone.
-fn configure(stream: &TcpStream, protocol: Protocol) -> io::Result<()> {
+fn configure(stream: &tokio::net::TcpStream, protocol: Protocol) -> io::Result<()> {
     let socket = socket2::SockRef::from(stream);
     // Send small responses at once.
     socket.set_tcp_nodelay(true)?;
@@ -265,16 +264,18 @@ fn configure(stream: &TcpStream, protocol: Protocol) -> io::Result<()> {
 }
 
 async fn serve_connection(
-    stream: std::net::TcpStream,
+    stream: Incoming,
     counted: Arc<Connection>,
     handler: Handler,
     tls: TlsPolicy,
     mut stopped: watch::Receiver<()>,
 ) {
-    let Ok(stream) = TcpStream::from_std(stream) else { return };
-    let _ = configure(&stream, tls.protocol);
+    // The thread that serves the connection also polls its socket.
+    let Ok(stream) = stream.register() else { return };
+    let _ = stream.configure(|socket| configure(socket, tls.protocol));
     let accepted = tokio::select! {
-        accepted = tokio::time::timeout(SILENCE_MAX, tls.accept(stream)) => accepted.ok().flatten(),
+        biased;
+        accepted = runtime::time::timeout(SILENCE_MAX, tls.accept(stream)) => accepted.ok().flatten(),
         _ = stopped.changed() => None,
     };
     let Some((stream, caller)) = accepted else { return };

@@ -19,8 +19,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv_api::mvcc::AlarmKind;
+use runtime::time::Instant;
 use tokio::sync::watch;
-use tokio::time::Instant;
 
 use crate::backend::Backend;
 use crate::error::{BoxError, NoSpace};
@@ -240,7 +240,7 @@ impl SpaceMonitor {
                 self.set_rejected_at(None);
             }
             warnings.log(&space, usage);
-            tokio::time::sleep(pause.clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX)).await;
+            runtime::time::sleep(pause.clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX)).await;
         }
     }
 }
@@ -251,8 +251,10 @@ async fn on_disk<R: Send + 'static>(
     work: impl FnOnce(&dyn Disk) -> Result<R, BoxError> + Send + 'static,
 ) -> Result<R, BoxError> {
     let disk = disk.clone();
-    let done = tokio::task::spawn_blocking(move || work(&*disk)).await;
-    done.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
+    let done = runtime::task::spawn_blocking(move || work(&*disk)).await;
+    done.unwrap_or_else(|panic| {
+        std::panic::resume_unwind(panic.into_panic().unwrap_or_else(|| Box::new("the runtime has stopped")))
+    })
 }
 
 /// When a warning was last logged.

@@ -315,7 +315,7 @@ impl ReplicatedLog for FakeLog {
         self.barriers.fetch_add(1, Ordering::Relaxed);
         let delay = *self.barrier_delay.lock();
         if !delay.is_zero() {
-            tokio::time::sleep(delay).await;
+            runtime::time::sleep(delay).await;
         }
         self.fail()?;
         self.catch_up();
@@ -331,7 +331,7 @@ impl ReplicatedLog for FakeLog {
         loop {
             match self.status() {
                 status if predicate(&status) => return Ok(status),
-                _ => tokio::time::sleep(Duration::from_millis(2)).await,
+                _ => runtime::time::sleep(Duration::from_millis(2)).await,
             }
         }
     }

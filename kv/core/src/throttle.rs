@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use runtime::time::{Instant, timeout_at};
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::{Instant, timeout_at};
 
 /// The maximum time between the starts of two batches while requests wait.
 pub(crate) const WAIT_MAX: Duration = Duration::from_millis(5);
@@ -68,7 +68,7 @@ mod tests {
         assert!(throttle.try_start().is_none());
         throttle.start().await;
         assert_eq!(began.elapsed(), WAIT_MAX);
-        tokio::time::sleep(WAIT_MAX).await;
+        runtime::time::sleep(WAIT_MAX).await;
         throttle.start().await;
         assert_eq!(began.elapsed(), 2 * WAIT_MAX);
     }

@@ -29,7 +29,7 @@ use std::time::Duration;
 use kv_api::{Batch, Command, Replies, Reply, Request, SessionLimit};
 use kv_machine::AuthState;
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use runtime::time::Instant;
 
 use crate::auth::{ATTEMPTS_MAX, AuditLine, Auth, Need, Permissions, Principal};
 use crate::backend::Backend;

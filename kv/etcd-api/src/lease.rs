@@ -41,7 +41,7 @@ impl LeaseService {
 /// Grants a lease. Chooses a positive id if `id` is zero.
 pub(crate) async fn grant(client: &Client, id: i64, ttl_s: u64) -> Result<(LeaseId, Reply), Error> {
     // Even at the maximum number of leases, a random id collides with probability 2⁻⁴⁵. That grant then fails.
-    let lease = LeaseId(if id == 0 { rand::random_range(1..=i64::MAX) } else { id });
+    let lease = LeaseId(if id == 0 { (runtime::random_from(rand::random) >> 1).max(1).cast_signed() } else { id });
     Ok((lease, client.write(Command::Lease(LeaseCommand::Grant { lease, ttl_s })).await?))
 }
 

@@ -27,7 +27,7 @@ use hyper::body::{Frame, Incoming};
 use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue, ORIGIN};
 use hyper::service::service_fn;
 use hyper::{HeaderMap, Request, Response, Version};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use hyper_util::server::conn::auto;
 use kv_core::auth::{Caller, Principal};
 use kv_core::fairness::Account;
@@ -36,9 +36,10 @@ use kv_core::listener::{
 };
 use kv_core::metrics::{Interface, Operation};
 use kv_core::{BoxError, Service};
+use kv_hyper::HyperRuntime;
 use parking_lot::Mutex;
+use runtime::task::{AbortOnDrop, JoinHandle};
 use tokio::sync::watch;
-use tokio::task::{JoinHandle, JoinSet};
 use tonic::Status;
 use tonic::body::Body;
 
@@ -83,11 +84,8 @@ impl EtcdPort {
 
     /// Serves `/livez`, and rejects other requests with `progress`, until the result is dropped. For the first second,
     /// connections wait instead.
-    #[must_use]
-    pub fn spawn_while_starting(&self, progress: watch::Receiver<String>) -> JoinSet<()> {
-        let mut task = JoinSet::new();
-        task.spawn_on(starting::serve(self.listener.clone(), progress), &self.listener.runtime());
-        task
+    pub fn spawn_while_starting(&self, progress: watch::Receiver<String>) -> AbortOnDrop<()> {
+        self.listener.runtime().spawn(starting::serve(self.listener.clone(), progress)).abort_on_drop()
     }
 
     /// Spawns a task that serves the port until `stop` completes. The task then ends all streams, and waits up to five
@@ -143,12 +141,12 @@ enum CheckedRequest {
     Rejected(Box<(Request<Incoming>, Status)>),
 }
 
-fn protocols() -> auto::Builder<TokioExecutor> {
-    let mut builder = auto::Builder::new(TokioExecutor::new());
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(IDLE_MAX).max_buf_size(HEAD_BYTES_MAX);
+fn protocols() -> auto::Builder<HyperRuntime> {
+    let mut builder = auto::Builder::new(HyperRuntime);
+    builder.http1().timer(HyperRuntime).header_read_timeout(IDLE_MAX).max_buf_size(HEAD_BYTES_MAX);
     builder
         .http2()
-        .timer(TokioTimer::new())
+        .timer(HyperRuntime)
         .auto_date_header(false)
         .max_concurrent_streams(STREAMS_MAX)
         // A client may cancel all its calls at once.
@@ -184,7 +182,7 @@ async fn serve(context: Arc<Context>, Accepted { stream, caller, counted, mut st
     connection.as_mut().graceful_shutdown();
     loop {
         let was_idle = state.counted.is_idle();
-        if tokio::time::timeout(LINGER, connection.as_mut()).await.is_ok() || (was_idle && state.counted.is_idle()) {
+        if runtime::time::timeout(LINGER, connection.as_mut()).await.is_ok() || (was_idle && state.counted.is_idle()) {
             return;
         }
     }
@@ -193,7 +191,7 @@ async fn serve(context: Arc<Context>, Accepted { stream, caller, counted, mut st
 impl ConnectionState {
     /// Completes if no first request arrives in time. hyper has no time limit for the preface of HTTP/2.
     async fn stays_unused(&self) {
-        tokio::time::sleep(IDLE_MAX).await;
+        runtime::time::sleep(IDLE_MAX).await;
         if self.last_sender.lock().is_some() {
             std::future::pending().await
         }

@@ -8,7 +8,7 @@ use http::Request;
 use http::header::CONTENT_TYPE;
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
-use tokio::time::{Instant, timeout_at};
+use runtime::time::{Instant, timeout_at};
 use tonic::Status;
 use tonic::body::Body;
 

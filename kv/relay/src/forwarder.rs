@@ -13,9 +13,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use runtime::time::Instant;
+use runtime::time::PreciseTimer;
 use tokio::net::UdpSocket;
 use tokio::sync::Notify;
-use tokio::time::Instant;
 
 use crate::delay_queue::DelayQueue;
 use crate::error::RelayError;
@@ -23,7 +24,6 @@ use crate::faults::{Change, Faults};
 use crate::link::{DropCause, Link, PacketAction};
 use crate::names::LinkName;
 use crate::report::LinkReport;
-use crate::timer::Timer;
 
 /// The number of packets that are taken from the queue under one lock.
 const BATCH: usize = 64;
@@ -108,7 +108,7 @@ impl Forwarder {
     /// Sends queued packets when they are due, forever.
     pub(crate) async fn deliver(self: Arc<Self>) {
         let mut batch = Vec::with_capacity(BATCH);
-        let timer = Timer::in_runtime();
+        let timer = PreciseTimer::in_runtime();
         loop {
             let next_at = self.take_due(&mut batch);
             let idle = batch.is_empty();

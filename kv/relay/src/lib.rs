@@ -48,7 +48,6 @@ mod names;
 mod relay;
 mod report;
 mod route;
-mod timer;
 
 pub use error::RelayError;
 pub use faults::{Change, Faults, Share};
@@ -57,4 +56,3 @@ pub use links::Links;
 pub use names::{LinkName, LinkPattern, MalformedLink};
 pub use relay::{Relay, RelayConfig, RouteConfig};
 pub use report::LinkReport;
-pub use timer::Timer;

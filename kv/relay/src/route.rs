@@ -15,10 +15,10 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use runtime::time::Instant;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::UdpSocket;
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::Instant;
 
 use crate::forwarder::{Destination, Forwarder};
 

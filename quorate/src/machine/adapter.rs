@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{
@@ -14,6 +14,7 @@ use consensus_api::{
     Record, SharedEntry, StateMachine, StoreError, TableBatch, Tables, WriteTask, codec,
 };
 use replica::catch_panic;
+use runtime::time::Instant;
 use sha2::{Digest, Sha256};
 
 use super::checkpoint::{Checkpoint, Checkpoints};
@@ -79,12 +80,6 @@ impl Adapter {
         };
         assert!(adapter.version() > 0, "the version of a state machine begins at 1");
         adapter.load().map(|()| adapter)
-    }
-
-    /// Makes the adapter independent of the clock, provided that it gets one entry at a time.
-    pub(crate) fn simulated(mut self) -> Result<Adapter, MachineError> {
-        self.state_hash.is_simulated = true;
-        self.state_hash.update(&*self.executor).map(|()| self)
     }
 
     pub(crate) fn progress(&self) -> &Arc<Progress> {

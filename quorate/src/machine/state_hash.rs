@@ -7,10 +7,11 @@
 //! Nothing is stored: a node hashes the state that it restores. A stored hash could come from another build.
 
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use consensus_api::{LogIndex, LogTime};
 use replica::catch_panic;
+use runtime::time::Instant;
 
 use super::executor::Executor;
 use super::{BoxError, MachineError};
@@ -48,8 +49,6 @@ pub(super) struct StateHash {
     hashed_at: Option<LogIndex>,
     took: Duration,
     running: Option<Running>,
-    /// Makes every hash count as instant, so that a simulation does not depend on the clock.
-    pub(super) is_simulated: bool,
 }
 
 fn timed(fingerprint: impl FnOnce() -> Result<u64, BoxError>) -> Timed {
@@ -67,7 +66,7 @@ impl StateHash {
     fn finish(&mut self, result: Timed, hashed_at: Option<LogIndex>) -> Result<(), MachineError> {
         let (hash, took) = result.map_err(|reason| MachineError::Save(reason.into()))?;
         (self.hash, self.hashed_at, self.running) = (hash, hashed_at, None);
-        self.took = if self.is_simulated { Duration::ZERO } else { took };
+        self.took = took;
         Ok(())
     }
 

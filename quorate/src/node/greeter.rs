@@ -106,10 +106,11 @@ impl Greeter {
         ident: &StoreIdent,
     ) -> Result<InitialCluster, StartError> {
         self.set_membership(&Membership::of_voters(self.peers.clone()));
-        let mut repeat = tokio::time::interval(REPEAT_INTERVAL);
+        let mut repeat = runtime::time::interval(REPEAT_INTERVAL);
         loop {
             let mut dropped = Vec::new();
             tokio::select! {
+                biased;
                 _ = repeat.tick() => self.peers.keys().for_each(|peer| self.greet(*peer, false)),
                 is_open = self.receive(&mut dropped) => {
                     if !is_open {

@@ -10,8 +10,8 @@ use consensus_api::{
 };
 use node_metrics::Format;
 use replica::Replica;
+use runtime::time::{Instant, timeout_at};
 use tokio::sync::OnceCell;
-use tokio::time::{Instant, timeout_at};
 
 use super::error::StopError;
 use super::link::LinkObserver;
@@ -175,10 +175,10 @@ impl<M> Node<M> {
 async fn wait_until_free(address: SocketAddr) {
     let is_free = async {
         while UdpSocket::bind(address).is_err() {
-            tokio::time::sleep(CLOSE_POLL_INTERVAL).await;
+            runtime::time::sleep(CLOSE_POLL_INTERVAL).await;
         }
     };
-    if tokio::time::timeout(CLOSE_TIMEOUT, is_free).await.is_err() {
+    if runtime::time::timeout(CLOSE_TIMEOUT, is_free).await.is_err() {
         tracing::warn!(%address, "the port is still in use after the shutdown");
     }
 }
@@ -197,7 +197,7 @@ impl Shared {
                 Err(RequestError::Rejected(Rejection::NoLeader | Rejection::NotLeader { .. }))
                     if may_retry(deadline) =>
                 {
-                    tokio::time::sleep(RETRY_PAUSE).await;
+                    runtime::time::sleep(RETRY_PAUSE).await;
                 }
                 outcome => return outcome.map(drop),
             }

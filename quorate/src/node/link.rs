@@ -119,6 +119,7 @@ impl Link {
         match self {
             #[cfg(feature = "quic")]
             Link::Quic(transport) => tokio::select! {
+                biased;
                 fetched = fetch(&**transport as &dyn Transport) => fetched,
                 error = quic::until_outdated(store, transport) => Err(error),
             },

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use consensus_api::{MemberChange, NodeId, ReadMode, ReplicatedLog, RequestError};
 use replica::{ChangeError, StableMembers};
-use tokio::time::Instant;
+use runtime::time::Instant;
 
 use super::error::MembershipError;
 use super::handle::{Node, RETRY_PAUSE, Shared};
@@ -94,7 +94,7 @@ impl Shared {
         loop {
             match StableMembers::read(&*self.replica, ReadMode::Index, self.settings.request_timeout, deadline).await {
                 Err(RequestError::Rejected(_)) if Instant::now() + RETRY_PAUSE < deadline => {
-                    tokio::time::sleep(RETRY_PAUSE).await;
+                    runtime::time::sleep(RETRY_PAUSE).await;
                 }
                 members => return members,
             }

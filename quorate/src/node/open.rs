@@ -1,12 +1,11 @@
 //! Starts a node in one call, which also opens its store.
 
-use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::{Store, StoreId, StoreOwner};
 use memory::MemoryStore;
-use tokio::time::Instant;
+use runtime::time::Instant;
 
 use super::builder::Builder;
 use super::error::StartError;
@@ -43,8 +42,7 @@ impl OpenStore for InMemory {
     type Store = MemoryStore;
 
     async fn open(&self, owner: StoreOwner) -> Result<Arc<MemoryStore>, StartError> {
-        // The keys of a `RandomState` come from the operating system.
-        let store = StoreId(RandomState::new().hash_one(owner.node).into());
+        let store = StoreId(runtime::random().into());
         Ok(Arc::new(MemoryStore::new(store, owner, read_applied)))
     }
 }
@@ -107,6 +105,6 @@ pub(super) async fn while_in_use<T, F: Future<Output = Result<T, StartError>>>(
             Err(error) if error.is_in_use() && Instant::now() < deadline => {}
             outcome => return outcome,
         }
-        tokio::time::sleep(IN_USE_PAUSE).await;
+        runtime::time::sleep(IN_USE_PAUSE).await;
     }
 }

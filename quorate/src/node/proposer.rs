@@ -11,7 +11,7 @@ use bytes::Bytes;
 use consensus_api::session::SessionNumbers;
 use consensus_api::{Data, Rejection, ReplicatedLog, RequestError, codec};
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout_at};
+use runtime::time::{Instant, timeout_at};
 
 use super::handle::{Node, RETRY_PAUSE, Shared, may_retry, time_until};
 use crate::machine::{AGE_MAX, Envelope, KEYS_MAX, Machine, Outcome, Progress, SessionId, encoding};
@@ -81,9 +81,21 @@ impl<M: Machine> Node<M> {
         let (version, encoded) = (M::version_for(&command), encoding::encode_command(&command));
         drop(command);
         let encoded = encoded.map_err(|error| invalid(format!("{error}; use a type that decodes what it encodes")))?;
-        let reply = self.shared.as_member(self.shared.propose(key, version, encoded.into())).await?;
+        let reply = self.propose_encoded(key, version, encoded.into()).await?;
         encoding::decode(&reply)
             .map_err(|error| RequestError::ReplyLost { reason: format!("cannot decode it: {error}") })
+    }
+}
+
+impl<M> Node<M> {
+    /// Proposes an encoded command that needs this version of the state machine, and returns the encoded reply.
+    pub(crate) async fn propose_encoded(
+        &self,
+        key: Option<&str>,
+        version: u32,
+        command: Bytes,
+    ) -> Result<Bytes, RequestError> {
+        self.shared.as_member(self.shared.propose(key, version, command)).await
     }
 }
 
@@ -149,7 +161,7 @@ impl Shared {
             if !is_transient || !may_retry(deadline) {
                 return Err(if is_in_doubt { unknown() } else { rejection.into() });
             }
-            tokio::time::sleep(RETRY_PAUSE).await;
+            runtime::time::sleep(RETRY_PAUSE).await;
         }
     }
 

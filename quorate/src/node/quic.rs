@@ -64,6 +64,7 @@ pub(super) async fn supervise<S: SupervisedStore>(
     };
     let watch = async {
         let failure = tokio::select! {
+            biased;
             _ = replica.stopped() => return None,
             () = update_address => return None,
             error = outdated_store::detect(&ident, transport, replica) => {

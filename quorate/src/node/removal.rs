@@ -43,7 +43,7 @@ impl Shared {
             // Two checks give the request at least one interval after the removal.
             let mut was_removed = false;
             loop {
-                tokio::time::sleep(CHECK_INTERVAL).await;
+                runtime::time::sleep(CHECK_INTERVAL).await;
                 let is_removed = self.is_removed();
                 if std::mem::replace(&mut was_removed, is_removed) && is_removed {
                     return Err(RequestError::Removed { node });

@@ -1,6 +1,5 @@
 //! The steps between an open store and a running node: listen, find the cluster, repair the tables, start the replica.
 
-use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 use consensus_api::{
@@ -193,7 +192,7 @@ impl<S: SupervisedStore> Ready<S> {
         self.start_replica(machine, Reader::new(()), Arc::default())
     }
 
-    fn start_replica<M>(
+    pub(crate) fn start_replica<M>(
         self,
         machine: impl StateMachine,
         reader: Reader<M>,
@@ -206,8 +205,7 @@ impl<S: SupervisedStore> Ready<S> {
             node: settings.node,
             store: Some(ident.store),
             boot: replica::new_boot_id(&ident),
-            // The keys of a `RandomState` come from the operating system.
-            seed: settings.seed.unwrap_or_else(|| RandomState::new().hash_one(settings.node)),
+            seed: settings.seed.unwrap_or_else(runtime::random),
             timing: settings.timing.clone(),
             limits: settings.limits.clone(),
             write_quorum: ident.initial.write_quorum,

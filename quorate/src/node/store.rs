@@ -61,10 +61,10 @@ impl SupervisedStore for memory::MemoryStore {
 
 /// Runs work that waits for the disk on another thread.
 pub(super) async fn on_disk<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> R {
-    match tokio::task::spawn_blocking(work).await {
+    match runtime::task::spawn_blocking(work).await.map_err(runtime::task::JoinError::into_panic) {
         Ok(result) => result,
-        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        Err(Some(panic)) => std::panic::resume_unwind(panic),
         // The runtime is shutting down, and is about to drop this task.
-        Err(_) => std::future::pending().await,
+        Err(None) => std::future::pending().await,
     }
 }

@@ -48,7 +48,7 @@ pub(super) fn spawn<S: SupervisedStore>(
 ) -> Outcome {
     let (sender, receiver) = watch::channel(None);
     let (may_change_address, bytes_per_second) = (settings.advertise.is_some(), settings.scrub_bytes_per_second);
-    tokio::spawn(async move {
+    runtime::spawn(async move {
         let scrub = store.clone().scrub().map(|store| ScrubSettings { store, bytes_per_second });
         let (of_link, outcome) = tokio::join!(
             link.supervise(&replica, &store, may_change_address),
@@ -69,6 +69,7 @@ async fn run_until_stopped<S: SupervisedStore>(
     sender: &OutcomeSender,
 ) -> Result<(), StopError> {
     let damage = tokio::select! {
+        biased;
         _ = replica.stopped() => None,
         () = sender.closed() => None,
         Some(damage) = async { Some(scrub?.until_damaged().await) } => Some(damage),

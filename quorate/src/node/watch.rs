@@ -58,7 +58,7 @@ impl<M> Node<M> {
                 |status: &ReplicaStatus| (status.engine.role, status.engine.ballot) != (Role::Leader, ballot);
             let work = async {
                 while shared.read_barrier(shared.deadline()).await.is_err() {
-                    tokio::time::sleep(RETRY_PAUSE).await;
+                    runtime::time::sleep(RETRY_PAUSE).await;
                 }
                 task(ballot).await
             };

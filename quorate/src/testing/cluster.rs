@@ -88,7 +88,7 @@ impl<M: Machine> Cluster<M> {
                     return id;
                 }
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            runtime::time::sleep(POLL_INTERVAL).await;
         }
     }
 

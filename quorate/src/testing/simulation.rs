@@ -1,4 +1,4 @@
-//! Runs a program's state machine on three nodes in virtual time, through faults that a seed chooses.
+//! Runs a program's state machine on three real nodes in virtual time, through faults that a seed chooses.
 //!
 //! ```text
 //!   20 s of commands, crashes, partitions, snapshots and engine switches ──▶ all nodes run ──▶ every command has a reply
@@ -7,22 +7,29 @@
 //! A client repeats each command under an idempotency key, at any node. After each entry and each restore, the node's state
 //! and reply must equal what the first node had at that index.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
+use bytes::Bytes;
 use consensus_api::{
-    Data, Engine, Input, LogIndex, Member, Membership, MonoTime, NodeId, RequestId, SeededRandom, Store, StoreId,
-    StoreOwner, codec,
+    Data, Incoming, Lane, Membership, NodeId, ReplicatedLog, RequestError, SeededRandom, Store, StoreId, StoreOwner,
+    Tables, Transport,
 };
-use memory::MemoryStore;
-use replica::catch_panic;
+use futures_util::FutureExt;
+use memory::{MemoryNetwork, MemoryStore, MemoryTransport};
+use parking_lot::Mutex;
+use replica::{SnapshotSettings, catch_panic};
+use runtime::simulation::{self, Process};
+use runtime::task::JoinHandle;
+use runtime::time::{Instant, sleep};
 
-use super::simulated_node::{Nodes, Observation, OpenAdapter, SimulatedNode};
+use super::observer::{Observations, Observed};
 use crate::engine::{EngineFactory, MULTI_PAXOS, QUEPAXA, RAFT};
-use crate::machine::{Adapter, Envelope, Outcome, Reader, SessionId, encoding, fingerprint, read_applied};
-use crate::{BoxError, Machine};
+use crate::machine::{Adapter, Reader, encoding, fingerprint, read_applied};
+use crate::{BoxError, Builder, Machine, Node};
 
 const NODES: u64 = 3;
 /// A message takes one step.
@@ -95,9 +102,12 @@ pub fn simulate<M: Machine>(
     program.simulate(seeds)
 }
 
+type OpenAdapter<'a> = dyn Fn(Arc<dyn Tables>, &Membership) -> Result<Adapter, crate::MachineError> + 'a;
+
 /// The program's code, without its types.
 struct Program<'a> {
-    open: OpenAdapter<'a>,
+    /// Opens the state machine on these tables.
+    open: &'a OpenAdapter<'a>,
     /// Returns the required version and the encoding of a command.
     command: &'a dyn Fn(u64) -> Result<(u32, Data), BoxError>,
     hash_reply: fn(&[u8]) -> Result<u64, BoxError>,
@@ -107,11 +117,34 @@ impl Program<'_> {
     fn simulate(&self, seeds: Range<u64>) -> Result<Coverage, Failure> {
         let mut coverage = Coverage::default();
         for seed in seeds {
-            let outcome =
-                catch_panic(|| World::new(self, seed, &mut coverage).run().map_err(|error| error.to_string()));
+            let world = World::new(self, seed, &mut coverage);
+            let outcome = catch_panic(|| simulation::run(seed, world.run()).map_err(|error| error.to_string()));
             outcome.and_then(|outcome| outcome).map_err(|reason| Failure { seed, reason })?;
         }
         Ok(coverage)
+    }
+}
+
+/// A transport whose messages take one step.
+struct Delayed(Arc<MemoryTransport>);
+
+#[async_trait]
+impl Transport for Delayed {
+    fn send(&self, to: NodeId, lane: Lane, payload: Bytes) {
+        let transport = self.0.clone();
+        simulation::schedule(Instant::now() + STEP, move || transport.send(to, lane, payload));
+    }
+
+    async fn receive(&self, batch: &mut Vec<Incoming>) -> bool {
+        self.0.receive(batch).await
+    }
+
+    fn set_membership(&self, membership: &Membership) {
+        self.0.set_membership(membership);
+    }
+
+    async fn close(&self) {
+        self.0.close().await;
     }
 }
 
@@ -119,76 +152,64 @@ struct World<'a> {
     program: &'a Program<'a>,
     coverage: &'a mut Coverage,
     random: SeededRandom,
-    now: MonoTime,
     engine: EngineFactory,
-    founders: Membership,
+    network: MemoryNetwork,
     stores: BTreeMap<NodeId, Arc<MemoryStore>>,
-    nodes: Nodes,
-    isolated: Option<NodeId>,
-    in_flight: Vec<(NodeId, NodeId, Data)>,
+    /// The running nodes.
+    nodes: BTreeMap<NodeId, (Process, Node)>,
     /// The commands whose client has no reply, by their number.
     waiting: BTreeMap<u64, (u32, Data)>,
-    /// The command of each attempt.
-    attempts: HashMap<RequestId, u64>,
-    /// The index at which each command was executed.
-    executed: BTreeMap<u64, LogIndex>,
-    /// The first hashes of the state and of the reply at each index.
-    states: BTreeMap<LogIndex, u64>,
-    replies: BTreeMap<LogIndex, u64>,
+    /// The calls in progress, each with the number of its command.
+    attempts: Vec<(u64, JoinHandle<Result<Bytes, RequestError>>)>,
+    observations: Arc<Mutex<Observations>>,
 }
 
 impl<'a> World<'a> {
     fn new(program: &'a Program<'a>, seed: u64, coverage: &'a mut Coverage) -> World<'a> {
         let engine = [RAFT, MULTI_PAXOS, QUEPAXA][(seed % 3) as usize];
-        let ids = || (1..=NODES).map(|id| (NodeId(id), StoreId(id.into())));
-        let member = |(node, store)| (node, Member { address: format!("node-{node}:1"), store, priority: 0 });
-        let store = |node, store| Arc::new(MemoryStore::new(store, StoreOwner::new(node, engine.name()), read_applied));
+        let store =
+            |id: u64| MemoryStore::new(StoreId(id.into()), StoreOwner::new(NodeId(id), engine.name()), read_applied);
         World {
             program,
             coverage,
             engine,
             random: SeededRandom::new(seed),
-            now: MonoTime::from_micros(1),
-            founders: Membership::of_voters(ids().map(member)),
-            stores: ids().map(|(node, id)| (node, store(node, id))).collect(),
-            nodes: Nodes::new(),
-            isolated: None,
-            in_flight: Vec::new(),
+            network: MemoryNetwork::default(),
+            stores: (1..=NODES).map(|id| (NodeId(id), Arc::new(store(id)))).collect(),
+            nodes: BTreeMap::new(),
             waiting: BTreeMap::new(),
-            attempts: HashMap::new(),
-            executed: BTreeMap::new(),
-            states: BTreeMap::new(),
-            replies: BTreeMap::new(),
+            attempts: Vec::new(),
+            observations: Arc::default(),
         }
     }
 
-    fn run(mut self) -> Result<(), BoxError> {
-        self.heal()?;
+    async fn run(mut self) -> Result<(), BoxError> {
+        self.heal().await?;
         for step in 0..FAULTY_STEPS {
             if self.random.below(COMMAND_STEPS) == 0 {
                 self.waiting.insert(step, (self.program.command)(self.random.next_u64())?);
-                self.propose(step)?;
+                self.propose(step);
             }
             if self.random.below(FAULT_STEPS) == 0 {
-                self.inject_fault()?;
+                self.inject_fault().await?;
             }
-            self.step()?;
+            self.step().await?;
         }
-        self.heal()?;
+        self.heal().await?;
         for _ in 0..HEALTHY_STEPS_MAX {
-            self.step()?;
-            let last = self.states.keys().last().copied().unwrap_or_default();
-            if self.waiting.is_empty() && self.nodes.values().all(|node| node.core.applied() == last) {
-                self.coverage.commands += self.executed.len() as u64;
-                self.coverage.switches += self.eras().max().unwrap_or(0);
+            self.step().await?;
+            let (seen, statuses) = (self.observations.lock(), self.nodes.values().map(|(_, node)| node.status()));
+            let last = seen.states.keys().last().copied().unwrap_or_default();
+            if self.waiting.is_empty() && statuses.clone().all(|status| status.applied_index == last) {
+                self.coverage.commands += seen.executed.len() as u64;
+                self.coverage.repeats += seen.repeats;
+                self.coverage.installed_snapshots += seen.installed_snapshots;
+                self.coverage.switches +=
+                    statuses.map(|it| u64::from(it.engine.ballot.era().number)).max().unwrap_or(0);
                 return Ok(());
             }
         }
         Err("the cluster does not finish within a minute after the last fault, which is a bug of the library".into())
-    }
-
-    fn eras(&self) -> impl Iterator<Item = u64> {
-        self.nodes.values().map(|node| node.core.engine().status().ballot.era().number.into())
     }
 
     fn any_node(&mut self) -> NodeId {
@@ -196,133 +217,82 @@ impl<'a> World<'a> {
     }
 
     /// Ends the partition, and starts the nodes that are down.
-    fn heal(&mut self) -> Result<(), BoxError> {
-        self.isolated = None;
-        for (id, store) in &self.stores {
-            if !self.nodes.contains_key(id) {
-                let (cluster, start) = ((self.engine, &self.founders), (self.random.next_u64(), self.now));
-                self.nodes.insert(*id, SimulatedNode::start(cluster, store.clone(), self.program.open, start)?);
-            }
-        }
+    async fn heal(&mut self) -> Result<(), BoxError> {
+        self.network.heal();
+        let down = self.stores.keys().filter(|id| !self.nodes.contains_key(id));
+        let started = futures_util::future::try_join_all(down.map(|id| self.start(*id))).await?;
+        self.nodes.extend(started);
         Ok(())
     }
 
-    fn inject_fault(&mut self) -> Result<(), BoxError> {
+    async fn start(&self, id: NodeId) -> Result<(NodeId, (Process, Node)), BoxError> {
+        let (process, store) = (Process::start(), self.stores[&id].clone());
+        store.reopen();
+        // Without a tail, a node that lags behind a snapshot must install it.
+        let builder = Builder::new(id, self.engine, Arc::new(Delayed(Arc::new(self.network.connect(id)))))
+            .peers(self.stores.keys().map(|peer| (*peer, format!("node-{peer}:1"))))
+            .snapshots(SnapshotSettings::on_demand().with(|snapshots| snapshots.tail_entries = 0));
+        let ready = builder.bind(store.clone()).await?.bootstrap().await?;
+        let adapter = (self.program.open)(store.tables(), ready.founders())?;
+        let (progress, observations) = (adapter.progress().clone(), self.observations.clone());
+        let mut machine = Observed { node: id, adapter, hash_reply: self.program.hash_reply, observations };
+        machine.observe(|_| Ok(()))?;
+        let node = process.spawn(async { ready.start_replica(machine, Reader::new(()), progress) }).await??;
+        Ok((id, (process, node)))
+    }
+
+    async fn inject_fault(&mut self) -> Result<(), BoxError> {
         let (id, fault, choice) = (self.any_node(), self.random.below(10), self.random.next_u64() as usize);
-        self.collect_outputs()?;
-        let Some(node) = self.nodes.get_mut(&id) else { return self.heal() };
+        let Some((process, node)) = self.nodes.get(&id).cloned() else { return self.heal().await };
         match fault {
             0 | 1 => {
+                process.kill();
                 self.nodes.remove(&id);
                 let tables = self.stores[&id].tables();
                 tables.crash(choice % (tables.unflushed() + 1));
                 self.coverage.crashes += 1;
             }
             2 => {
-                self.isolated = Some(id);
+                self.network.heal();
+                self.network.isolate(id);
                 self.coverage.partitions += 1;
             }
             3 => {
-                let (id, names) = (node.new_request(), self.engine.engines().names());
-                node.step(self.now, Input::SwitchEngine { id, to: names[choice % names.len()] })?;
+                let names = self.engine.engines().names();
+                let to = names[choice % names.len()];
+                process.spawn(async move { node.replica().switch_engine(to, STEP * FAULT_STEPS as u32).await });
             }
-            4..=7 => _ = node.take_snapshot(self.now)?,
-            _ => self.heal()?,
+            4..=7 => drop(process.spawn(async move { node.replica().snapshot().await })),
+            _ => self.heal().await?,
         }
         Ok(())
     }
 
     /// Sends a waiting command to any node.
-    fn propose(&mut self, command: u64) -> Result<(), BoxError> {
-        let id = self.any_node();
-        let (Some(node), Some((version, data))) = (self.nodes.get_mut(&id), self.waiting.get(&command)) else {
-            return Ok(());
-        };
-        let envelope = Envelope {
-            version: *version,
-            session: SessionId::Key(command.to_string().into()),
-            number: 1,
-            acked_below: 1,
-            ttl_ms: u64::MAX,
-            created: node.adapter.progress().log_time(),
-            command: data.clone(),
-        };
-        let id = node.new_request();
-        self.attempts.insert(id, command);
-        node.step(self.now, Input::Propose { id, data: Data(codec::encode(&envelope)?) })
+    fn propose(&mut self, command: u64) {
+        let (id, (version, data)) = (self.any_node(), self.waiting[&command].clone());
+        let Some((process, node)) = self.nodes.get(&id).cloned() else { return };
+        let call = async move { node.propose_encoded(Some(&command.to_string()), version, data.0).await };
+        self.attempts.push((command, process.spawn(call)));
     }
 
-    fn step(&mut self) -> Result<(), BoxError> {
-        self.now = self.now + STEP;
-        for (from, to, message) in std::mem::take(&mut self.in_flight) {
-            if let Some(node) = self.nodes.get_mut(&to) {
-                node.step(self.now, Input::Message { from, message })?;
+    async fn step(&mut self) -> Result<(), BoxError> {
+        sleep(STEP).await;
+        if let Some(failure) = self.observations.lock().failure.take() {
+            return Err(failure.into());
+        }
+        self.nodes.values().filter_map(|(_, node)| node.stopped().now_or_never()).collect::<Result<(), _>>()?;
+        self.attempts.retain_mut(|(command, call)| {
+            let outcome = call.now_or_never();
+            if matches!(outcome, Some(Ok(Ok(_) | Err(RequestError::ReplyLost { .. })))) {
+                self.waiting.remove(command);
             }
-        }
-        for node in self.nodes.values_mut().filter(|node| node.core.engine().deadline() <= self.now) {
-            node.step(self.now, Input::Tick)?;
-        }
+            outcome.is_none()
+        });
         for command in Vec::from_iter(self.waiting.keys().copied()) {
             if self.random.below(RETRY_STEPS) == 0 {
-                self.propose(command)?;
+                self.propose(command);
             }
-        }
-        self.collect_outputs()
-    }
-
-    fn collect_outputs(&mut self) -> Result<(), BoxError> {
-        for from in (1..=NODES).map(NodeId) {
-            let Some(output) = self.nodes.get_mut(&from).map(|node| std::mem::take(&mut node.output)) else { continue };
-            output.observations.into_iter().try_for_each(|observation| self.check(from, observation))?;
-            let isolated = self.isolated;
-            let arrives = |to: NodeId| isolated != Some(from) && isolated != Some(to);
-            self.in_flight
-                .extend(output.messages.into_iter().filter(|it| arrives(it.to)).map(|it| (from, it.to, it.message)));
-            for request in output.snapshots.into_iter().filter(|request| arrives(request.to)) {
-                self.transfer_snapshot(from, request.to)?;
-            }
-        }
-        Ok(())
-    }
-
-    fn transfer_snapshot(&mut self, from: NodeId, to: NodeId) -> Result<(), BoxError> {
-        let Some(sender) = self.nodes.get_mut(&from) else { return Ok(()) };
-        let (manifest, bytes) = sender.take_snapshot(self.now)?;
-        let Some(receiver) = self.nodes.get_mut(&to) else { return Ok(()) };
-        self.coverage.installed_snapshots += u64::from(receiver.install(self.now, &manifest, &bytes)?);
-        Ok(())
-    }
-
-    fn check(&mut self, node: NodeId, Observation { index, fingerprint, reply }: Observation) -> Result<(), BoxError> {
-        const REMEDY: &str = "`apply` must use no clock, random numbers, global state or order of a HashMap, and a \
-                              snapshot must hold every field";
-        if *self.states.entry(index).or_insert(fingerprint) != fingerprint {
-            return Err(format!("node {node} has another state at entry {index} than was seen before; {REMEDY}").into());
-        }
-        let Some((request, reply)) = reply else { return Ok(()) };
-        let Some(&command) = self.attempts.get(&request) else { return Ok(()) };
-        let reply = match codec::decode(&reply)? {
-            Outcome::Executed(reply) => {
-                let first = *self.executed.entry(command).or_insert(index);
-                assert_eq!(first, index, "a command was executed twice, which is a bug of the library");
-                Some(reply.ok_or_else(|| format!("the reply to entry {index} cannot be encoded"))?)
-            }
-            Outcome::Repeated(reply) => {
-                self.coverage.repeats += u64::from(request.origin == node);
-                reply
-            }
-            Outcome::Expired | Outcome::Full | Outcome::Invalid => return Ok(()),
-        };
-        if let Some((reply, first)) = reply.zip(self.executed.get(&command)) {
-            let hash = (self.program.hash_reply)(&reply.0)?;
-            if *self.replies.entry(*first).or_insert(hash) != hash {
-                return Err(
-                    format!("node {node} has another reply to entry {first} than was seen before; {REMEDY}").into()
-                );
-            }
-        }
-        if request.origin == node {
-            self.waiting.remove(&command);
         }
         Ok(())
     }

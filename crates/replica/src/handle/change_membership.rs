@@ -19,7 +19,7 @@ use consensus_api::{
     Applied, LogIndex, Membership, Permit, ReadMode, Rejection, ReplicatedLog, RequestError, RequestId, VOID_REPLY,
     membership_change,
 };
-use tokio::time::{Instant, timeout_at};
+use runtime::time::{Instant, timeout_at};
 
 use crate::driver::{Request, StatusSnapshot};
 use crate::handle::{NEW_LEADER_GRACE, RETRY_PAUSE, Replica, millis};
@@ -110,7 +110,7 @@ impl Replica {
     /// Catches up when the caller knows a later membership than this node. A read barrier makes this node apply
     /// everything that was in force before the call.
     async fn catch_up(&self, state: &ChangeState) -> Result<(), RequestError> {
-        self.read_barrier(ReadMode::Index, state.deadline.duration_since(Instant::now())).await?;
+        self.read_barrier(ReadMode::Index, state.deadline.saturating_duration_since(Instant::now())).await?;
         match self.current_version() {
             current if current < state.version => Err(state.moved(current)),
             _ => Ok(()),
@@ -139,6 +139,7 @@ impl Replica {
             !engine.is_changing && engine.membership.version >= state.await_version
         });
         tokio::select! {
+            biased;
             settled = timeout_at(state.deadline, settled) => match settled {
                 Ok(Ok(now)) => Ok(now.engine.membership.clone()),
                 Ok(Err(_)) => Err(self.stopped_error()),

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use consensus_api::{NodeId, Rejection, ReplicatedLog, RequestError, Role};
-use tokio::time::{Instant, timeout_at};
+use runtime::time::{Instant, timeout_at};
 
 use crate::driver::Request;
 use crate::handle::{RETRY_PAUSE, Replica, millis};
@@ -31,6 +31,7 @@ impl Replica {
         let since = Instant::now();
         let mut role = self.shared.role.subscribe();
         let before = tokio::select! {
+            biased;
             known = timeout_at(deadline, role.wait_for(|role| role.leader.is_some())) => {
                 known.ok().and_then(Result::ok).and_then(|role| role.leader).ok_or(Rejection::NoLeader)?
             }

@@ -3,7 +3,7 @@
 //! The request names the engine, and changes nothing if that engine is already running. So it is safe to retry.
 
 use consensus_api::{EngineName, Era, Permit, Rejection, RequestError, VOID_REPLY};
-use tokio::time::Instant;
+use runtime::time::Instant;
 
 use crate::driver::Request;
 use crate::handle::{RETRY_PAUSE, Replica};

@@ -76,7 +76,7 @@ impl Harness {
             node: NodeId(1),
             attempt_timeout: ATTEMPT,
             requests,
-            digests: std::sync::mpsc::sync_channel(1).0,
+            digests: runtime::worker::sync_channel(1).0,
             pending: Arc::new(Pending::new(NodeId(1), 1, 64)),
             shared: SharedStatus::new(status, role),
             stopped: stops,
@@ -113,7 +113,7 @@ impl Harness {
     pub(crate) fn set_role(&self, role: RoleChange) {
         let shared = &self.replica.shared;
         shared.status.send_modify(|status| (status.engine.role, status.engine.leader) = (role.role, role.leader));
-        shared.role.send_replace(role);
+        shared.publish_role(role);
     }
 
     pub(crate) fn respond(&self, id: RequestId, response: Response) {

@@ -1,9 +1,9 @@
 //! The snapshots thread: takes snapshots, and determines how far the log may be trimmed behind them.
 
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, Sender};
 
 use consensus_api::{LogId, LogIndex, LogStore, SnapshotStore};
+use runtime::worker::{Receiver, Sender};
 
 use super::{LogNeededFrom, trim_target};
 use crate::applier::ApplierJob;
@@ -22,28 +22,28 @@ pub(crate) struct SnapshotWorker {
 
 impl SnapshotWorker {
     /// Runs until the senders are gone. Only a failed read of the log or a failure of the tables is fatal.
-    pub(crate) fn run(self) -> Result<(), FatalError> {
+    pub(crate) async fn run(self) -> Result<(), FatalError> {
         // The node may have stopped between a snapshot and the trim.
-        self.trim()?;
-        while let Ok(first) = self.requests.recv() {
+        self.trim().await?;
+        while let Ok(first) = self.requests.recv().await {
             // All callers that are waiting share one snapshot. Later callers get the next snapshot, because this
             // snapshot may miss writes that they have seen.
             let replies: Vec<SnapshotReply> = [first].into_iter().chain(self.requests.try_iter()).flatten().collect();
-            let outcome = self.take()?;
+            let outcome = self.take().await?;
             let is_taken = matches!(outcome, SnapshotOutcome::Taken(_));
             self.completions.send(Completion::SnapshotFinished { outcome, replies });
             if is_taken {
-                self.trim()?;
+                self.trim().await?;
             }
         }
         Ok(())
     }
 
     /// Takes a snapshot. The error is fatal for the replica.
-    fn take(&self) -> Result<SnapshotOutcome, FatalError> {
+    async fn take(&self) -> Result<SnapshotOutcome, FatalError> {
         // The tables may lag, and the callers' writes must be in the snapshot. If the applier has exited, the replica
         // is about to stop.
-        while let Some(step) = self.ask_applier(ApplierJob::WriteTables) {
+        while let Some(step) = self.ask_applier(ApplierJob::WriteTables).await {
             if step().map_err(fatal(FatalError::Machine))? {
                 break;
             }
@@ -63,7 +63,7 @@ impl SnapshotWorker {
     }
 
     /// Asks the driver to trim the log as far as is safe.
-    fn trim(&self) -> Result<(), FatalError> {
+    async fn trim(&self) -> Result<(), FatalError> {
         let kept = match self.store.list() {
             Ok(kept) => kept,
             Err(error) => {
@@ -74,7 +74,7 @@ impl SnapshotWorker {
         let mut kept = kept.iter().map(|manifest| manifest.position.index);
         let (newest, older) = (kept.next(), kept.next());
         let Some(newest) = newest else { return Ok(()) };
-        let Some(persisted) = self.persisted() else { return Ok(()) };
+        let Some(persisted) = self.persisted().await else { return Ok(()) };
         let target = trim_target(newest, older, self.tail_entries, persisted, *self.log_needed_from.lock());
         if target <= self.log.base().index {
             return Ok(());
@@ -89,14 +89,14 @@ impl SnapshotWorker {
     }
 
     /// Returns the last index that would survive a power failure, or `None` if the applier has exited.
-    fn persisted(&self) -> Option<LogIndex> {
-        self.ask_applier(ApplierJob::Persisted)
+    async fn persisted(&self) -> Option<LogIndex> {
+        self.ask_applier(ApplierJob::Persisted).await
     }
 
     /// Sends a job to the applier and waits for its result. Returns `None` if the applier has exited.
-    fn ask_applier<A>(&self, job: impl FnOnce(Sender<A>) -> ApplierJob) -> Option<A> {
-        let (reply, response) = std::sync::mpsc::channel();
+    async fn ask_applier<A>(&self, job: impl FnOnce(Sender<A>) -> ApplierJob) -> Option<A> {
+        let (reply, response) = runtime::worker::channel();
         self.jobs.send(job(reply)).ok()?;
-        response.recv().ok()
+        response.recv().await.ok()
     }
 }

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
 use consensus_api::{Lane, LogIndex, NodeId, SnapshotStore, Transport, codec};
+use runtime::worker::{Receiver, RecvTimeoutError, Sender};
 
 use super::LogNeededFrom;
 use crate::applier::{ApplierJob, Installed};
@@ -33,11 +33,11 @@ pub(crate) struct TransferWorker {
 
 impl TransferWorker {
     /// Runs until [`TransferTask::Finish`] or until the senders are gone.
-    pub(crate) fn run(mut self) -> Result<(), FatalError> {
+    pub(crate) async fn run(mut self) -> Result<(), FatalError> {
         loop {
             self.execute_actions();
             let wait = self.manager.deadline().since(clock::now()).min(WAIT_MAX);
-            match self.tasks.recv_timeout(wait) {
+            match self.tasks.recv_timeout(wait).await {
                 Ok(TransferTask::Finish) | Err(RecvTimeoutError::Disconnected) => return Ok(()),
                 Ok(task) => self.on_task(task),
                 Err(RecvTimeoutError::Timeout) => {}

@@ -14,9 +14,9 @@
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::Path;
-use std::time::Instant;
 
 use bytes::Bytes;
+use runtime::time::Instant;
 use serde_json::json;
 
 use super::keys::key_name;
@@ -118,7 +118,8 @@ impl History {
             Some(Failure::Unknown) if !is_read => "unknown",
             Some(_) => "fail",
         };
-        let since = |at: Instant| u64::try_from(at.duration_since(self.began).as_nanos()).unwrap_or(u64::MAX);
+        let since =
+            |at: Instant| u64::try_from(at.saturating_duration_since(self.began).as_nanos()).unwrap_or(u64::MAX);
         line["client"] = call.client.into();
         line["key"] = key_name(&self.key_prefix, call.key).into();
         line["call"] = since(call.at).into();

@@ -1,8 +1,9 @@
 //! Histograms of latencies, and what is recorded in them.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use hdrhistogram::Histogram;
+use runtime::time::Instant;
 
 /// An operation that has ended.
 #[derive(Clone, Copy, Debug)]

@@ -38,12 +38,13 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
 use std::ops::Range;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use futures_util::future::LocalBoxFuture;
+use runtime::time::Instant;
+use runtime::time::{interval_at, sleep_until};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::task::coop::unconstrained;
-use tokio::time::{MissedTickBehavior, interval_at, sleep_until};
 
 use crate::error::CliError;
 use crate::stop::Stop;
@@ -101,6 +102,7 @@ async fn execute(arguments: BenchArgs) -> Result<(), CliError> {
     };
     let mut stop = Stop::listen_in_terminal()?;
     let load = tokio::select! {
+        biased;
         load = run_load(&arguments, &pool, &sampled, log) => Some(load?),
         _ = stop.requested() => None,
     };
@@ -117,7 +119,7 @@ async fn execute(arguments: BenchArgs) -> Result<(), CliError> {
     let measured_from = pacer.phases.measured_from;
     let measured = match arguments.measured() {
         Measured::For(time) => time,
-        Measured::Count(_) => stats.last_end.duration_since(measured_from).max(Duration::from_micros(1)),
+        Measured::Count(_) => stats.last_end.saturating_duration_since(measured_from).max(Duration::from_micros(1)),
     };
     stats.timeline.finish(measured);
     let run = Run {
@@ -189,6 +191,7 @@ async fn run_load(
 /// Removes the keys of this run, until another Ctrl-C.
 async fn remove_keys(pool: &WorkerPool, stop: &mut Stop) {
     let removed = tokio::select! {
+        biased;
         removed = pool.for_each("keys removed", numbers(0..pool.workload.keys.count()), Operation::Delete) => {
             removed.map_err(|error| error.to_string())
         }
@@ -213,7 +216,7 @@ async fn measure(
     stats: &RefCell<Stats>,
 ) -> Result<f64, CliError> {
     let cpu_at_start = async {
-        sleep_until(phases.measured_from.into()).await;
+        sleep_until(phases.measured_from).await;
         Ok(cpu_s())
     };
     let announce = async { if arguments.supervised { supervised::announce(phases).await } else { Ok(()) } };
@@ -221,6 +224,7 @@ async fn measure(
     let load = async { tokio::try_join!(cpu_at_start, announce, unconstrained(load)) };
     let shows_progress = arguments.progress || std::io::stderr().is_terminal();
     tokio::select! {
+        biased;
         outcome = load => outcome.map(|(cpu_at_start, (), ())| cpu_s() - cpu_at_start),
         () = show_progress(phases, stats), if shows_progress => Ok(0.0),
     }
@@ -230,10 +234,9 @@ async fn measure(
 async fn show_progress(phases: &Phases, stats: &RefCell<Stats>) {
     // Print a little after each second, so that the second is complete.
     let first = phases.began + Duration::from_millis(1020);
-    let mut seconds = interval_at(first.into(), Duration::from_secs(1));
-    seconds.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    let mut seconds = interval_at(first, Duration::from_secs(1));
     loop {
-        let now = seconds.tick().await.into_std();
+        let now = seconds.tick().await;
         let mut stats = stats.borrow_mut();
         stats.close_seconds(Instant::now());
         let left = phases.measured_from.saturating_duration_since(now);

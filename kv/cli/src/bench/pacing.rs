@@ -14,13 +14,14 @@
 //! in every operation that should have started during it. To leave those out is called "coordinated omission".
 
 use std::cell::Cell;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::ValueEnum;
-use kv_relay::Timer;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand_distr::Exp1;
+use runtime::time::Instant;
+use runtime::time::PreciseTimer;
 use tokio::sync::Mutex;
 
 /// An operation that was due within the measured time may start this long after it. The generator is always slightly
@@ -99,13 +100,13 @@ pub(super) struct Start {
 pub(super) struct Pacer {
     pub(super) phases: Phases,
     /// `None` in a closed loop.
-    schedule: Option<Mutex<(Schedule, Timer)>>,
+    schedule: Option<Mutex<(Schedule, PreciseTimer)>>,
 }
 
 impl Pacer {
     /// Creates an open loop if there is a schedule, otherwise a closed loop. Must be called within a runtime.
     pub(super) fn new(phases: Phases, schedule: Option<Schedule>) -> Pacer {
-        Pacer { phases, schedule: schedule.map(|schedule| Mutex::new((schedule, Timer::in_runtime()))) }
+        Pacer { phases, schedule: schedule.map(|schedule| Mutex::new((schedule, PreciseTimer::in_runtime()))) }
     }
 
     /// Waits for the next start of a worker that has been free since `free`. Returns `None` when the load is over.
@@ -123,7 +124,7 @@ impl Pacer {
         if self.phases.until().is_some_and(|until| intended >= until) {
             return None;
         }
-        timer.wait_until(intended.into()).await;
+        timer.wait_until(intended).await;
         let started = Instant::now();
         let is_measured = self.phases.admit(self.phases.forgiving(started))?;
         Some(Start { intended, is_measured, lag: started.saturating_duration_since(intended.max(free)) })

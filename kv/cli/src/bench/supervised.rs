@@ -6,8 +6,8 @@
 //!   standard input                      any line
 //! ```
 
+use runtime::time::sleep_until;
 use tokio::sync::oneshot;
-use tokio::time::sleep_until;
 
 use super::pacing::Phases;
 use crate::commands::output;

@@ -1,8 +1,9 @@
 //! The course of the measured time: operations and latency in short intervals, and the pauses in which the cluster
 //! acknowledged nothing. An operation counts at the moment when it ends.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use runtime::time::Instant;
 use serde::Serialize;
 
 use super::latencies::{Ended, Latencies, latencies, micros, quantile_us};

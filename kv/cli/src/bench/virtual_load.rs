@@ -1,12 +1,13 @@
 //! The load generator without its connections and its clock, for a simulation. It takes the flags of `kv-service bench`,
 //! draws the same operations, and writes the same report. All times count from the start of the load.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use clap::{Args, FromArgMatches};
 use kv_client::protocol::Consistency;
 use rand::rngs::SmallRng;
+use runtime::time::Instant;
 use serde_json::Value;
 
 use super::args::BenchArgs;

@@ -1,7 +1,7 @@
 //! The workers. Each executes one operation at a time, when the pacer allows a start.
 
 use std::cell::{Cell, RefCell};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
@@ -9,7 +9,8 @@ use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use kv_client::Expect;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
-use tokio::time::{sleep, sleep_until};
+use runtime::time::Instant;
+use runtime::time::{sleep, sleep_until};
 
 use super::connections::{Connection, Connections, KEY_WORKERS};
 use super::expected::Expected;
@@ -82,7 +83,7 @@ impl WorkerPool {
     pub(super) async fn run(&self, pacer: &Pacer, stagger: Duration, stats: &RefCell<Stats>) {
         let workers = (0..self.size).map(|number| async move {
             let delay = stagger.mul_f64(number as f64 / self.size as f64);
-            sleep_until((pacer.phases.began + delay).into()).await;
+            sleep_until(pacer.phases.began + delay).await;
             self.worker(number).run(pacer, stats).await;
         });
         join_all(workers).await;

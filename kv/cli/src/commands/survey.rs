@@ -9,7 +9,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use kv_client::protocol::StatusReply;
 use kv_client::{HttpClient, HttpError};
-use tokio::time::{Instant, timeout_at};
+use runtime::time::{Instant, timeout_at};
 
 /// The minimum time that the survey waits for the other nodes after the first response.
 const GRACE_MIN: Duration = Duration::from_millis(650);

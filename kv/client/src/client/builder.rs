@@ -1,8 +1,10 @@
 //! Settings of a client, and how it connects.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use runtime::random;
+use runtime::time::Instant;
 use tokio::sync::Semaphore;
 
 use super::dial::Dialer;
@@ -11,7 +13,6 @@ use super::error::ClientError;
 use super::request_tracker::RequestTracker;
 use super::{Client, Inner};
 use crate::Credentials;
-use crate::backoff::random;
 use crate::tls::{ClientTls, TlsFiles};
 
 /// The default request timeout.
@@ -143,7 +144,7 @@ impl ClientBuilder {
         let (driver, mut status) =
             Driver::new(dialer.clone(), self.endpoints.clone(), self.follows_leader, tracker, seed);
         let (submissions, watches) = (driver.submissions.clone(), driver.watches());
-        tokio::spawn(driver.run());
+        runtime::spawn(driver.run());
         let client = Client {
             inner: Arc::new(Inner {
                 dialer,
@@ -160,7 +161,7 @@ impl ClientBuilder {
         };
         let deadline = Instant::now() + self.request_timeout;
         // On a timeout, the status says why there is no connection.
-        let _ = tokio::time::timeout_at(deadline.into(), status.wait_for(is_decided)).await;
+        let _ = runtime::time::timeout_at(deadline, status.wait_for(is_decided)).await;
         let status = status.borrow().clone();
         match (status.connection, status.failure) {
             (Some(_), _) => Ok(client),

@@ -2,26 +2,28 @@
 //! advance. A hypervisor that pauses the machine can stop both clocks; the client then learns of an expiry only from a
 //! node.
 
-use std::sync::LazyLock;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use rustix::time::{ClockId, clock_gettime};
+use runtime::time::{Instant, since_boot};
 
-/// The clock that advances during a suspend.
-#[cfg(not(target_vendor = "apple"))]
-const SINCE_BOOT: ClockId = ClockId::Boottime;
-#[cfg(target_vendor = "apple")]
-const SINCE_BOOT: ClockId = ClockId::Monotonic;
-
-/// Returns the total time suspended since the first call.
-pub(super) fn suspended() -> Duration {
-    // With the clocks read in these orders, a delay between two readings can only make the result smaller.
-    static FIRST: LazyLock<(Instant, Duration)> = LazyLock::new(|| (Instant::now(), since_boot()));
-    let (first_instant, first_since_boot) = *FIRST;
-    since_boot().saturating_sub(first_since_boot).saturating_sub(first_instant.elapsed())
+/// Compares the two clocks.
+pub(super) struct SuspendClock {
+    first: (Instant, Duration),
+    /// The total time that was reported.
+    reported: Duration,
 }
 
-fn since_boot() -> Duration {
-    // The kernel returns no negative values.
-    Duration::try_from(clock_gettime(SINCE_BOOT)).unwrap_or_default()
+impl SuspendClock {
+    pub(super) fn start() -> SuspendClock {
+        SuspendClock { first: (Instant::now(), since_boot()), reported: Duration::ZERO }
+    }
+
+    /// Returns the time suspended since the last call.
+    pub(super) fn take(&mut self) -> Duration {
+        // With the clocks read in these orders, a delay between two readings can only make the result smaller.
+        let total = since_boot().saturating_sub(self.first.1).saturating_sub(self.first.0.elapsed());
+        let further = total.saturating_sub(self.reported);
+        self.reported += further;
+        further
+    }
 }

@@ -11,17 +11,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::ClusterId;
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
+use runtime::net::TcpStream;
+use runtime::time::{Instant, timeout};
 use rustls::{AlertDescription, CertificateError};
 use rustls_pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsConnector;
 
 use crate::Credentials;
+use crate::resolver::Resolver;
+use crate::staggered;
 use crate::tls::{ClientTls, OTHER_HOST};
 use crate::wire::{
     ALPN, ClientHello, Failure, HelloError, HelloRejection, Purpose, RECORD_BYTES_MAX, ServerHello, Welcome, hello,
@@ -32,10 +32,6 @@ const STEP_TIMEOUT_MIN: Duration = Duration::from_millis(1500);
 const STEP_TIMEOUT_MAX: Duration = Duration::from_secs(10);
 /// The time between attempts at different nodes.
 const NODE_DELAY: Duration = Duration::from_millis(50);
-/// The time between attempts at the addresses of one name: the recommended minimum of RFC 8305 §5.
-const ATTEMPT_DELAY: Duration = Duration::from_millis(100);
-/// The maximum number of addresses to try for one name.
-const ATTEMPTS_MAX: usize = 16;
 /// The minimum time limit for hellos with credentials: the node may hash a password, and ask the leader.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of watches that connect at a time. Hundreds of handshakes at once would delay the node's response
@@ -100,6 +96,7 @@ pub(super) struct Dialer {
     tls: ClientTls,
     credentials: Option<Credentials>,
     step_timeout: Duration,
+    resolver: Resolver,
     watch_dials: Semaphore,
 }
 
@@ -109,6 +106,7 @@ impl Dialer {
             tls,
             credentials,
             step_timeout: (request_timeout / 4).clamp(STEP_TIMEOUT_MIN, STEP_TIMEOUT_MAX),
+            resolver: Resolver::default(),
             watch_dials: Semaphore::new(WATCH_DIALS_MAX),
         }
     }
@@ -149,15 +147,14 @@ impl Dialer {
 
     /// Resolves `host:port`, and completes a handshake with one of its addresses.
     async fn resolve_and_connect(&self, connector: &TlsConnector, address: &str) -> Result<Connected, DialError> {
-        let targets = self.step(address, tokio::net::lookup_host(address)).await?;
-        let targets = targets.take(ATTEMPTS_MAX).map(|socket| Target::new(address, socket));
+        let targets = self.step(address, self.resolver.resolve(address)).await?;
+        let targets = targets.into_iter().map(|socket| Target::new(address, socket));
         let attempts = targets.map(|target| self.connect(connector, address, target)).collect();
-        first_success(attempts, ATTEMPT_DELAY).await.1
+        first_success(attempts, staggered::ADDRESS_DELAY).await.1
     }
 
     async fn connect(&self, connector: &TlsConnector, address: &str, target: Target) -> Result<Connected, DialError> {
         let socket = self.step(address, TcpStream::connect(target.socket)).await?;
-        socket.set_nodelay(true).map_err(|error| failed(address, &error))?;
         let began = Instant::now();
         let stream = self.step(address, connector.connect(target.host.clone(), socket)).await?;
         Ok(Connected { stream, target, round_trip: began.elapsed() })
@@ -194,31 +191,19 @@ impl Dialer {
     }
 }
 
-/// Starts each attempt when the previous one has failed, or has run for `delay`. Returns the first success with its
-/// position. If all attempts fail, returns the first failure of TLS, which says more than the others, or else the first
-/// failure.
+/// Returns the first success with its position. If all attempts fail, returns the first failure of TLS, which says more than
+/// the others, or else the first failure.
 async fn first_success(
     attempts: Vec<impl Future<Output = Result<Connected, DialError>>>,
     delay: Duration,
 ) -> (usize, Result<Connected, DialError>) {
-    let (mut waiting, mut running, mut failures) =
-        (attempts.into_iter().enumerate(), FuturesUnordered::new(), Vec::new());
-    loop {
-        if let Some((position, attempt)) = waiting.next() {
-            running.push(async move { (position, attempt.await) });
-        }
-        tokio::select! {
-            biased;
-            finished = running.next() => match finished {
-                Some(success @ (_, Ok(_))) => return success,
-                Some(failure) => failures.push(failure),
-                None => break,
-            },
-            () = sleep(delay), if waiting.len() > 0 => {}
-        }
-    }
-    let failure = failures.into_iter().min_by_key(|(_, outcome)| !matches!(outcome, Err(DialError::Tls(_))));
-    failure.unwrap_or_else(|| (0, Err(DialError::Unreachable("there is no address".to_owned()))))
+    let failures = match staggered::first_success(attempts, delay).await {
+        Ok((position, connected)) => return (position, Ok(connected)),
+        Err(failures) => failures,
+    };
+    let failure = failures.into_iter().min_by_key(|(_, error)| !matches!(error, DialError::Tls(_)));
+    let (position, error) = failure.unwrap_or_else(|| (0, DialError::Unreachable("there is no address".to_owned())));
+    (position, Err(error))
 }
 
 async fn exchange_hellos(address: &str, stream: &mut Stream, ours: &[u8]) -> Result<ServerHello, DialError> {

@@ -17,10 +17,11 @@ mod dialing;
 use std::future::poll_fn;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use consensus_api::{ClusterId, SeededRandom};
 use kv_api::SessionId;
+use runtime::time::Instant;
 use tokio::sync::watch;
 
 use super::clock;
@@ -85,8 +86,7 @@ pub(super) struct Driver {
     failures: u32,
     /// The number of unhealthy nodes that the client has left since it last received responses without a node failure.
     unhealthy_count: u32,
-    /// The total time that the machine was suspended, as last read.
-    suspended: Duration,
+    suspended: clock::SuspendClock,
     random: SeededRandom,
     /// The session that the status names.
     published_session: Option<SessionId>,
@@ -125,7 +125,7 @@ impl Driver {
             leader_due: now,
             failures: 0,
             unhealthy_count: 0,
-            suspended: clock::suspended(),
+            suspended: clock::SuspendClock::start(),
             random: SeededRandom::new(seed),
             published_session: None,
             status,
@@ -141,16 +141,17 @@ impl Driver {
     /// Runs until every `Client` is dropped or one of them is closed.
     pub(super) async fn run(mut self) {
         let mut taken = Vec::new();
-        let mut timer = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
+        let mut timer = std::pin::pin!(runtime::time::sleep(Duration::ZERO));
         loop {
             let now = Instant::now();
-            self.track_suspend();
+            // The session ages while the machine is suspended.
+            self.tracker.on_suspend(self.suspended.take());
             self.tracker.tick(now);
             self.check_links(now);
             let is_blocked = self.send(now);
             let dial_due = self.dial(now);
             self.deliver_outcomes();
-            let wake = tokio::time::Instant::from_std(self.next_wakeup(dial_due, now));
+            let wake = self.next_wakeup(dial_due, now);
             // An early iteration is harmless, and costs less than setting the timer for every request.
             if timer.is_elapsed() || wake < timer.deadline() {
                 timer.as_mut().reset(wake);
@@ -180,13 +181,6 @@ impl Driver {
         self.deliver_outcomes();
         self.status.send_replace(DriverStatus::default());
         (self.active, self.draining, self.attempt) = (None, Vec::new(), None);
-    }
-
-    /// Tells the tracker how long the machine was suspended, because the session ages in that time.
-    fn track_suspend(&mut self) {
-        let suspended = clock::suspended();
-        self.tracker.on_suspend(suspended.saturating_sub(self.suspended));
-        self.suspended = self.suspended.max(suspended);
     }
 
     /// Returns the time of the next iteration if no event arrives first.

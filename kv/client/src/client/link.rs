@@ -6,8 +6,8 @@
 use std::io;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
-use std::time::Instant;
 
+use runtime::time::Instant;
 use tokio::io::{AsyncReadExt, AsyncWrite};
 
 use super::dial::{Connected, Dialed, Stream, Target, describe};

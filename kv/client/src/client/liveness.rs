@@ -14,7 +14,9 @@
 //! A busy machine can stall a node, which then seems silent. [`StallTolerance`] keeps the client from leaving such a
 //! node again and again.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use runtime::time::Instant;
 
 use crate::wire::ServerMessage;
 

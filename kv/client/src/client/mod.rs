@@ -23,13 +23,14 @@ mod tests;
 mod watch;
 
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use consensus_api::Data;
 use kv_api::{
     Command, CommandError, Compare, Deleted, Expect, Item, KeyRange, Operation, Reply, SessionId, Txn, TxnReply,
     Written,
 };
+use runtime::time::Instant;
 use tokio::sync::{Semaphore, oneshot, watch as seen};
 
 use crate::WatchPosition;
@@ -288,7 +289,7 @@ impl Client {
         // Set a timer only if the window is full: a timer costs more than a permit.
         let permit = match window.clone().try_acquire_owned() {
             Ok(permit) => permit,
-            Err(_) => match tokio::time::timeout_at(deadline.into(), window.clone().acquire_owned()).await {
+            Err(_) => match runtime::time::timeout_at(deadline, window.clone().acquire_owned()).await {
                 Ok(Ok(permit)) => permit,
                 Ok(Err(_)) => return Err(unsent(CLOSED)),
                 Err(_) => return Err(unsent("the window was full until the request timeout")),

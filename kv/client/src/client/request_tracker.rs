@@ -22,10 +22,11 @@
 mod sessions;
 
 use std::collections::{BTreeSet, VecDeque};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use consensus_api::SeededRandom;
 use kv_api::{Command, Reply, SessionId};
+use runtime::time::Instant;
 
 use super::error::ClientError;
 use super::id_map::IdMap;

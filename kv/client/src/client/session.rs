@@ -1,8 +1,9 @@
 //! The client's session: its state, its numbers, and when to renew it.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use kv_api::{SessionId, SessionTag};
+use runtime::time::Instant;
 
 use crate::wire::SESSION_NUMBERS_MAX;
 use consensus_api::session::SessionNumbers;

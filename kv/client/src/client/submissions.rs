@@ -4,9 +4,9 @@
 //! twentieth of its time in it.
 
 use std::task::{Context, Poll, Waker};
-use std::time::Instant;
 
 use parking_lot::Mutex;
+use runtime::time::Instant;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use super::request_tracker::{Outcome, RequestKind, Waiter};

@@ -4,10 +4,11 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use consensus_api::Data;
 use kv_api::{Command, Expect, Reply, SessionId, SessionLimit, SessionTag};
+use runtime::time::Instant;
 
 use super::error::ClientError;
 use super::request_tracker::{Outcome, RequestKind, RequestTracker, Waiter};

@@ -7,21 +7,22 @@
 use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_core::Stream;
 use kv_api::{Change, KeyRange};
+use runtime::random;
+use runtime::task::AbortOnDrop;
+use runtime::time::Instant;
+use runtime::time::timeout;
 use tokio::io::AsyncReadExt;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::AbortHandle;
-use tokio::time::timeout;
 
 use super::dial::{DialError, Stream as TlsStream, describe};
 use super::driver::{ActiveNode, DriverStatus};
 use super::request_tracker::RETRY_BACKOFF;
 use super::{CLOSED, Client, ClientError};
 use crate::WatchPosition;
-use crate::backoff::random;
 use crate::error::without_advice;
 use crate::protocol::ErrorCode;
 use crate::wire::{Failure, FrameReader, HelloError, HelloRejection, WatchEvent, WatchRequest, append_frame};
@@ -50,7 +51,7 @@ pub struct Watch {
     position: WatchPosition,
     /// The position of the task, which may have read further.
     read_through: watch::Receiver<WatchPosition>,
-    task: AbortHandle,
+    _task: AbortOnDrop<()>,
 }
 
 impl Client {
@@ -91,8 +92,8 @@ impl Watch {
             start_timeout: start_timeout * 3 / 4,
         };
         // On an error, dropping the watch stops its task.
-        let task = tokio::spawn(task.run()).abort_handle();
-        let mut watch = Watch { changes, position: WatchPosition::before(1), read_through, task };
+        let task = runtime::spawn(task.run()).abort_on_drop();
+        let mut watch = Watch { changes, position: WatchPosition::before(1), read_through, _task: task };
         watch.position = match timeout(start_timeout, started).await {
             Ok(Ok(started)) => started?,
             Ok(Err(_)) => return Err(ClientError::NoResponse { reason: CLOSED.to_owned() }),
@@ -135,12 +136,6 @@ impl Stream for Watch {
                 change
             })
         }))
-    }
-}
-
-impl Drop for Watch {
-    fn drop(&mut self) {
-        self.task.abort();
     }
 }
 
@@ -210,6 +205,7 @@ impl WatchTask {
             let is_replaced =
                 |status: &DriverStatus| status.connection.as_ref().is_some_and(|active| active.link != link);
             let end = tokio::select! {
+                biased;
                 end = self.read_stream(node) => end,
                 // Follow the client at once: the old node may be silent, and then never ends the stream.
                 is_open = async { connections.wait_for(is_replaced).await.is_ok() } => match is_open {
@@ -246,7 +242,8 @@ impl WatchTask {
                 return self.fail(error).await;
             }
             tokio::select! {
-                () = tokio::time::sleep(pause) => {}
+                biased;
+                () = runtime::time::sleep(pause) => {}
                 () = self.changes.closed() => return,
             }
         }
@@ -279,6 +276,7 @@ impl WatchTask {
     /// node has responded, or the request has failed.
     async fn find_working_node(&self) {
         tokio::select! {
+            biased;
             // The result does not matter. If the read fails, it is repeated after the next attempt to watch.
             _ = self.client.get("watch") => {}
             () = self.changes.closed() => {}

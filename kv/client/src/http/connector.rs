@@ -1,6 +1,4 @@
 //! The address of a node's HTTP server, and connections to it with or without TLS.
-//!
-//! hyper resolves the name for each connection and tries all its addresses, IPv6 and IPv4 in parallel (Happy Eyeballs).
 
 use std::error::Error;
 use std::task::{Context, Poll};
@@ -12,17 +10,13 @@ use hyper::Uri;
 use hyper::http::uri::{Authority, Scheme};
 use hyper_rustls::{HttpsConnector, MaybeHttpsStream};
 use hyper_util::client::legacy;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioIo;
 use rustls::{AlertDescription, CertificateError};
-use tokio::net::TcpStream;
 use tower_service::Service;
 
+use super::tcp::{Socket, TcpConnector};
 use crate::error::HttpError;
 use crate::tls::{ClientTls, OTHER_HOST};
 
-/// The time limit for a TCP connect. All addresses of one family share it.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time limit for name lookup, TCP and TLS together.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -81,22 +75,18 @@ impl fmt::Display for Endpoint {
 /// Opens each connection with the latest certificates.
 #[derive(Clone, Debug)]
 pub(super) struct Connector {
-    tcp: HttpConnector,
+    tcp: TcpConnector,
     tls: Option<ClientTls>,
 }
 
 impl Connector {
     pub(super) fn new(tls: Option<ClientTls>) -> Connector {
-        let mut tcp = HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
-        Connector { tcp, tls }
+        Connector { tcp: TcpConnector::default(), tls }
     }
 }
 
 impl Service<Uri> for Connector {
-    type Response = MaybeHttpsStream<TokioIo<TcpStream>>;
+    type Response = MaybeHttpsStream<Socket>;
     type Error = Box<dyn Error + Send + Sync>;
     type Future = BoxFuture<'static, Result<Self::Response, Self::Error>>;
 
@@ -113,7 +103,7 @@ impl Service<Uri> for Connector {
             let Some(tls) = tls else { return Err("the leader requires HTTPS, and this client has no CA".into()) };
             let config = tls.config(b"http/1.1").await;
             let connecting = HttpsConnector::from((tcp, config)).call(uri);
-            tokio::time::timeout(HANDSHAKE_TIMEOUT, connecting).await.map_err(|_| "the TLS handshake timed out")?
+            runtime::time::timeout(HANDSHAKE_TIMEOUT, connecting).await.map_err(|_| "the TLS handshake timed out")?
         })
     }
 }

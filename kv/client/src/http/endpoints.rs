@@ -38,15 +38,16 @@ use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue, LOCATION};
 use hyper::http::request::Builder;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::client::legacy::Client;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
-use tokio::time::Instant;
+use kv_hyper::HyperRuntime;
+use runtime::random;
+use runtime::time::Instant;
 
 use super::call::{AUTH_PATH, Call, Retry};
 use super::connector::{Connector, Endpoint, not_sent};
 use super::failures::{Failures, millis, on_error_response, on_lost_response};
 use super::liveness::{Liveness, PROBE_DELAY, PROBE_INTERVAL_MAX, PROBE_PATH};
 use crate::Credentials;
-use crate::backoff::{Backoff, random};
+use crate::backoff::Backoff;
 use crate::error::HttpError;
 use crate::protocol::{ErrorCode, TIMEOUT_HEADER};
 use crate::tls::ClientTls;
@@ -99,8 +100,8 @@ impl Endpoints {
         if endpoints.is_empty() {
             return Err(HttpError::Endpoint { endpoint: String::new(), reason: "the list is empty".into() });
         }
-        let client = Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
+        let client = Client::builder(HyperRuntime)
+            .pool_timer(HyperRuntime)
             .pool_idle_timeout(IDLE_TIMEOUT)
             .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
             .build(Connector::new(tls));
@@ -158,7 +159,7 @@ impl Endpoints {
             if !failures.can_retry(delay, deadline) {
                 return Err(failures.into_error(call));
             }
-            tokio::time::sleep(delay).await;
+            runtime::time::sleep(delay).await;
         }
         Err(failures.into_error(call))
     }
@@ -183,7 +184,7 @@ impl Endpoints {
             let until = self.attempt_deadline(call, asked, deadline);
             let outcome = tokio::select! {
                 biased;
-                outcome = tokio::time::timeout_at(until, self.try_endpoint(endpoint, call, until, take)) => outcome,
+                outcome = runtime::time::timeout_at(until, self.try_endpoint(endpoint, call, until, take)) => outcome,
                 () = self.wait_to_abandon(at, call, failures.silent_nodes) => {
                     failures.silent_nodes += 1;
                     Ok(Err(NoResponse::Lost("the node is silent".to_owned())))
@@ -239,7 +240,7 @@ impl Endpoints {
 
     /// Completes once the node that serves a stream is silent. `endpoint` is as [`Endpoints::open`] has returned it.
     pub(crate) async fn wait_until_stream_is_silent(&self, endpoint: &str) {
-        tokio::time::sleep(PROBE_INTERVAL_MAX).await;
+        runtime::time::sleep(PROBE_INTERVAL_MAX).await;
         match self.endpoints.iter().position(|known| known.to_string() == endpoint) {
             Some(at) => self.wait_until_silent(at, PROBE_DELAY).await,
             None => std::future::pending().await,

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
+use runtime::time::Instant;
 
 use super::call::{Call, Retry};
 use crate::error::{HttpError, without_advice};

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use runtime::time::{Instant, sleep};
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep};
 
 /// How long the client waits for a response before the first probe, for that probe before it probes other nodes, and
 /// at least after their response.

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use hyper::Method;
-use tokio::time::{Instant, sleep};
+use runtime::time::{Instant, sleep};
 
 use super::call::{Call, Retry};
 use super::client::{HttpClient, json_of, push_parameter};

@@ -19,6 +19,7 @@ mod members;
 mod scan;
 mod session;
 mod snapshots;
+mod tcp;
 mod watch;
 
 pub use client::{HttpClient, ReadOptions, ScanRequest, Value, WriteOptions};

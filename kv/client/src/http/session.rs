@@ -18,7 +18,7 @@ use bytes::Bytes;
 use hyper::Method;
 use kv_api::{Deleted, SessionId, SessionPage, Txn, TxnReply, Written};
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use runtime::time::Instant;
 
 use super::call::Retry;
 use super::client::{APPEND, HttpClient, ReadOptions, TXN_PATH, WriteOptions, key_path, push_parameter};
@@ -164,7 +164,7 @@ impl HttpSession {
         let pause = self.ttl / RENEWALS_PER_TTL;
         let mut next = self.confirmed() + pause;
         loop {
-            tokio::time::sleep_until(next).await;
+            runtime::time::sleep_until(next).await;
             next = Instant::now() + pause;
             let left = (self.confirmed() + self.ttl).saturating_duration_since(Instant::now());
             match self.keep_alive(left).await {

@@ -53,7 +53,7 @@ impl SnapshotDownload {
     pub async fn next(&mut self) -> Result<Option<Bytes>, HttpError> {
         let interrupted = |reason| HttpError::Interrupted { endpoint: self.endpoint.clone(), reason };
         loop {
-            let Ok(frame) = tokio::time::timeout(self.timeout, self.body.frame()).await else {
+            let Ok(frame) = runtime::time::timeout(self.timeout, self.body.frame()).await else {
                 return Err(interrupted(format!("no data arrived for {} ms", self.timeout.as_millis())));
             };
             match frame.transpose().map_err(|error| interrupted(root_cause(&error)))?.map(|frame| frame.into_data()) {

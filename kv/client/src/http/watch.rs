@@ -18,6 +18,7 @@ use http_body_util::BodyDataStream;
 use hyper::Method;
 use hyper::body::Incoming;
 use kv_api::Change;
+use runtime::random;
 use tokio_util::codec::{FramedRead, LinesCodec, LinesCodecError};
 use tokio_util::io::StreamReader;
 
@@ -25,7 +26,6 @@ use super::call::Call;
 use super::client::{HttpClient, push_parameter};
 use super::endpoints::{ROUND_BACKOFF, root_cause};
 use crate::WatchPosition;
-use crate::backoff::random;
 use crate::error::HttpError;
 use crate::protocol::{LAST_EVENT_ID_HEADER, PREFIX_PARAMETER, WatchEvent};
 
@@ -79,7 +79,7 @@ impl HttpClient {
             Ok(())
         };
         let waited_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
-        tokio::time::timeout(timeout, start).await.unwrap_or(Err(HttpError::Timeout { waited_ms }))?;
+        runtime::time::timeout(timeout, start).await.unwrap_or(Err(HttpError::Timeout { waited_ms }))?;
         Ok(watch)
     }
 }
@@ -109,7 +109,7 @@ impl Watch {
             Some(stream) => stream,
             None => {
                 if let Some(rounds) = self.interruptions.checked_sub(1) {
-                    tokio::time::sleep(ROUND_BACKOFF.delay(rounds, random())).await;
+                    runtime::time::sleep(ROUND_BACKOFF.delay(rounds, random())).await;
                 }
                 let stream = self.connect().await?;
                 self.stream.insert(stream)
@@ -184,7 +184,7 @@ impl Events {
     async fn next(&mut self) -> Result<Option<(WatchEvent, Option<WatchPosition>)>, HttpError> {
         loop {
             let invalid = |reason: String| HttpError::InvalidReply { endpoint: self.endpoint.clone(), reason };
-            let line = match tokio::time::timeout(SILENCE_TIMEOUT, self.lines.next()).await {
+            let line = match runtime::time::timeout(SILENCE_TIMEOUT, self.lines.next()).await {
                 Ok(Some(Ok(line))) => line,
                 Ok(Some(Err(error @ LinesCodecError::MaxLineLengthExceeded))) => {
                     return Err(invalid(error.to_string()));

@@ -2,7 +2,7 @@
 
 use consensus_api::{AppliedMembership, Member, MemberChange, NodeId, Rejection, StoreId};
 use kv_api::protocol::{MemberRequest, check_address};
-use tokio::time::Instant;
+use runtime::time::Instant;
 
 use super::Admin;
 use super::members::{member_id, no_such_member, refusal};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use consensus_api::{AppliedMembership, MemberChange, MemberError, NodeId, Rejection, RequestError};
 use kv_api::protocol::ErrorCode;
 use replica::{ChangeError, StableMembers};
-use tokio::time::Instant;
+use runtime::time::Instant;
 
 use super::Admin;
 use crate::auth::{AdminPermit, Need, Principal};

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use consensus_api::{EngineName, LogIndex, ReadMode, Rejection};
 use kv_api::protocol::{ErrorCode, MemberReadiness, MemberReply, SwitchReply, SwitchRequest, not_ready};
-use tokio::time::Instant;
+use runtime::time::Instant;
 
 use super::Admin;
 use super::members::time_until;
@@ -100,7 +100,7 @@ impl Admin {
             if not_ready(&found).is_none() || Instant::now() >= deadline {
                 return found;
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            runtime::time::sleep(POLL_INTERVAL).await;
         }
     }
 

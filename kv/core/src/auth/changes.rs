@@ -6,7 +6,7 @@ use std::time::Duration;
 use kv_api::protocol::{AuthChangeReply, AuthRequest, Consistency};
 use kv_api::{NAME_BYTES_MAX, Scope, Secret, ShownName};
 use kv_machine::{AuthChange, AuthState, Grant, PasswordHash, User, UserRole};
-use tokio::time::Instant;
+use runtime::time::Instant;
 
 use super::permissions::{Enforcement, is_cluster_admin};
 use super::principal::{ADMIN, new_token, token_hash};

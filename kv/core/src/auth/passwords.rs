@@ -12,7 +12,7 @@
 //! sent the correct password therefore gets a queue of its own for that user. An IPv6 address stands for its /64.
 
 use std::collections::{HashMap, VecDeque};
-use std::hash::{BuildHasher, RandomState};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::{IpAddr, Ipv6Addr};
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -23,8 +23,8 @@ use kv_machine::{AuthState, PasswordHash};
 use parking_lot::RwLock;
 use ring::hmac;
 use ring::pbkdf2::{self, PBKDF2_HMAC_SHA256};
+use runtime::task::spawn_blocking_as;
 use tokio::sync::{Mutex, OwnedMutexGuard};
-use tokio::task::spawn_blocking;
 
 use super::principal::Principal;
 use crate::error::AuthError;
@@ -65,7 +65,7 @@ fn network_of(address: IpAddr) -> IpAddr {
 }
 
 async fn wait_for_turn(queue: Queue) -> Result<OwnedMutexGuard<()>, AuthError> {
-    tokio::time::timeout(QUEUE_TIMEOUT, queue.lock_owned()).await.map_err(|_| AuthError::Busy)
+    runtime::time::timeout(QUEUE_TIMEOUT, queue.lock_owned()).await.map_err(|_| AuthError::Busy)
 }
 
 pub(super) struct Passwords {
@@ -74,7 +74,8 @@ pub(super) struct Passwords {
     /// For each stored hash, the HMAC of the password that has matched it. The size is bounded by the maximum number of
     /// users.
     verified: Arc<RwLock<HashMap<[u8; 32], Verified>>>,
-    queue_of: RandomState,
+    /// Keeps a client from choosing addresses that share the queue of another client.
+    queue_salt: u64,
     address_queues: [Arc<Mutex<()>>; QUEUES],
     node_queue: Arc<Mutex<()>>,
 }
@@ -84,7 +85,7 @@ impl Passwords {
         Passwords {
             key: hmac::Key::new(hmac::HMAC_SHA256, &rand::random::<[u8; 32]>()),
             verified: Arc::default(),
-            queue_of: RandomState::new(),
+            queue_salt: runtime::random_from(rand::random),
             address_queues: std::array::from_fn(|_| Arc::default()),
             node_queue: Arc::default(),
         }
@@ -170,8 +171,9 @@ impl Passwords {
     }
 
     fn shared_queue(&self, address: IpAddr) -> Queue {
+        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((self.queue_salt, address));
         // Truncation is harmless here, because the value is a hash.
-        self.address_queues[self.queue_of.hash_one(address) as usize % QUEUES].clone()
+        self.address_queues[hash as usize % QUEUES].clone()
     }
 
     /// Runs `work` after the queued work of other addresses. The address queue stays locked until `work` is done, even
@@ -182,9 +184,9 @@ impl Passwords {
         work: impl FnOnce() -> R + Send + 'static,
     ) -> Result<R, AuthError> {
         let node_queue = self.node_queue.clone();
-        let task = tokio::spawn(async move {
+        let task = runtime::spawn(async move {
             let _turns = (turn, node_queue.lock_owned().await);
-            spawn_blocking(work).await
+            spawn_blocking_as("password-hash", work).await
         });
         // The tasks fail only if the runtime shuts down.
         task.await.flatten().map_err(|_| AuthError::Busy)

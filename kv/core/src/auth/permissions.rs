@@ -128,7 +128,7 @@ impl Permissions {
     /// Returns the lower 64 bits of a new session's id. Their upper 32 bits are the owner's user id. Every reader of an
     /// ephemeral key sees its session id, so knowing the id must not be enough to use the session.
     pub(crate) fn session_nonce(&self) -> u64 {
-        self.owner_id().map_or(SessionOwner::Anonymous, SessionOwner::User).nonce(rand::random())
+        self.owner_id().map_or(SessionOwner::Anonymous, SessionOwner::User).nonce(runtime::random_from(rand::random))
     }
 
     /// Adds the user to a command that uses leases, so that the state machine can check the user's permission.

@@ -21,7 +21,7 @@ impl Auth {
     pub async fn wait_for_revocation(&self, principal: &Principal) -> AuthError {
         let mut denials = 0;
         loop {
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            runtime::time::sleep(CHECK_INTERVAL).await;
             match self.authorize(principal, Need::User).await {
                 Err(denial) if matches!(denial.code(), ErrorCode::Unauthenticated | ErrorCode::Forbidden) => {
                     denials += 1;

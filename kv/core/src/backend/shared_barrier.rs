@@ -52,7 +52,7 @@ impl SharedBarrier {
         };
         if is_first {
             // The barrier has its own task, because the other reads need it even if this client leaves.
-            tokio::spawn(Task { shared: self.clone(), has_started: false }.run());
+            runtime::spawn(Task { shared: self.clone(), has_started: false }.run());
         }
         passed.await.unwrap_or_else(|_| Err(Error::stopping()))
     }
@@ -110,7 +110,7 @@ mod tests {
         let reads = || try_join_all((0..10).map(|_| service.read().shared_barrier()));
         *log.barrier_delay.lock() = Duration::from_millis(3);
         let late_reads = async {
-            tokio::time::sleep(Duration::from_millis(1)).await;
+            runtime::time::sleep(Duration::from_millis(1)).await;
             reads().await
         };
         tokio::try_join!(reads(), late_reads).unwrap();
@@ -119,11 +119,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_barrier_does_not_delay_a_later_read() {
-        let (log, began) = (FakeLog::alone(), tokio::time::Instant::now());
+        let (log, began) = (FakeLog::alone(), runtime::time::Instant::now());
         let service = log.service();
         *log.barrier_delay.lock() = Duration::from_secs(2);
         let late_read = async {
-            tokio::time::sleep(Duration::from_secs(1)).await;
+            runtime::time::sleep(Duration::from_secs(1)).await;
             service.read().shared_barrier().await
         };
         tokio::try_join!(service.read().shared_barrier(), late_read).unwrap();
@@ -139,7 +139,7 @@ mod tests {
             assert!(service.read().shared_barrier().now_or_never().is_none());
             assert!(service.read().leases().now_or_never().is_none());
         });
-        let outcome = runtime().block_on(async { tokio::time::timeout(Duration::from_secs(20), reads()).await });
+        let outcome = runtime().block_on(async { runtime::time::timeout(Duration::from_secs(20), reads()).await });
         assert_eq!(outcome.unwrap(), (Ok(()), Ok(Vec::new())));
     }
 }

@@ -19,6 +19,6 @@ pub(super) async fn warn(certificates: &Certificates) {
         {
             tracing::warn!(expires_unix_s, "{warning}");
         }
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        runtime::time::sleep(CHECK_INTERVAL).await;
     }
 }

@@ -7,7 +7,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tokio::task::spawn_blocking;
+use runtime::task::spawn_blocking;
 use transport_quic::{NodePem, NodeTls, TransportError};
 
 use super::{Certificates, Loaded};
@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) async fn watch(certificates: &Certificates, directory: PathBuf) {
     let (mut last_read, mut is_logged) = (None, false);
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        runtime::time::sleep(POLL_INTERVAL).await;
         let path = directory.clone();
         // An error means that the runtime is shutting down.
         let Ok(read) = spawn_blocking(move || NodePem::read(&path)).await else { return };

@@ -5,11 +5,11 @@
 //! multi-threaded scheduler would run a task right after the first task that wakes it, and would wake another thread
 //! for the other tasks.
 
+use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::{io, thread};
 
-use tokio::runtime::{Builder, Handle};
-use tokio::sync::oneshot;
+use runtime::ThreadPool;
+use runtime::task::Handle;
 
 /// The maximum number of threads of one port.
 const THREADS_MAX: usize = 16;
@@ -21,54 +21,30 @@ const TASKS_PER_POLL_MAX: u32 = 4096;
 /// Returns the number of threads that serve the native protocol, and that serve etcd's API: one per two CPUs, and at
 /// most 16. The other CPUs are for the engine, the applier and the disk. Each thread uses four file descriptors.
 pub fn threads_per_port() -> usize {
-    thread::available_parallelism().map_or(1, |processors| processors.get().div_ceil(2).min(THREADS_MAX))
+    runtime::cpus().div_ceil(2).min(THREADS_MAX)
 }
 
 /// The threads of a port. Dropping this value cancels all their tasks, without waiting for them.
 #[derive(Debug)]
 pub(super) struct PortThreads {
-    threads: Vec<Thread>,
+    threads: Vec<ThreadPool>,
     connections: AtomicUsize,
 }
 
-#[derive(Debug)]
-struct Thread {
-    runtime: Handle,
-    _stop: oneshot::Sender<()>,
-}
-
 impl PortThreads {
-    pub(super) fn start(name: &str, count: usize) -> io::Result<PortThreads> {
-        let threads = (0..count).map(|_| Thread::start(name)).collect::<io::Result<_>>()?;
+    pub(super) fn start(name: &'static str, count: usize) -> io::Result<PortThreads> {
+        let threads = (0..count).map(|_| ThreadPool::single(name, TASKS_PER_POLL_MAX)).collect::<io::Result<_>>()?;
         Ok(PortThreads { threads, connections: AtomicUsize::new(0) })
     }
 
     /// Returns the runtime that accepts the connections.
     pub(super) fn first(&self) -> &Handle {
-        &self.threads[0].runtime
+        self.threads[0].handle()
     }
 
     /// Returns the runtime for a new connection, round-robin.
     pub(super) fn next(&self) -> &Handle {
-        &self.threads[self.connections.fetch_add(1, Ordering::Relaxed) % self.threads.len()].runtime
-    }
-}
-
-impl Thread {
-    fn start(name: &str) -> io::Result<Thread> {
-        let runtime = Builder::new_current_thread()
-            .event_interval(TASKS_PER_POLL_MAX)
-            .thread_name(format!("{name}-read"))
-            .enable_all()
-            .build()?;
-        let (stop, stopped) = oneshot::channel();
-        let handle = runtime.handle().clone();
-        thread::Builder::new().name(name.into()).spawn(move || {
-            // Nothing is ever sent on this channel. The thread stops when the sender is dropped.
-            let _ = runtime.block_on(stopped);
-            runtime.shutdown_background();
-        })?;
-        Ok(Thread { runtime: handle, _stop: stop })
+        self.threads[self.connections.fetch_add(1, Ordering::Relaxed) % self.threads.len()].handle()
     }
 }
 
@@ -80,12 +56,12 @@ mod tests {
     #[tokio::test]
     async fn connections_take_the_threads_in_turn_and_end_with_them() {
         let threads = PortThreads::start("port", 2).unwrap();
-        let next = async || threads.next().spawn(async { thread::current().id() }).await.unwrap();
+        let next = async || threads.next().spawn(async { std::thread::current().id() }).await.unwrap();
         let (first, second) = (next().await, next().await);
         assert_ne!(second, first);
         assert_eq!(next().await, first);
         let running = threads.next().spawn(std::future::pending::<()>());
         drop(threads);
-        assert!(running.await.unwrap_err().is_cancelled());
+        assert!(running.await.unwrap_err().into_panic().is_none());
     }
 }

@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use kv_api::protocol::{ErrorCode, HTTPS_REQUIRED, NATIVE_PORT};
+use runtime::net::TcpStream;
+use runtime::time::timeout;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
 
 use crate::auth::Caller;
 use crate::certificates::Certificates;

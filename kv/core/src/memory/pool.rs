@@ -116,7 +116,7 @@ impl MemoryPool {
             };
             Reservation { of_pool: self.permits.clone().acquire_many_owned(count).await.ok(), of_account }
         };
-        tokio::time::timeout(timeout, reserving).await.map_err(|_| self.report_exhausted())
+        runtime::time::timeout(timeout, reserving).await.map_err(|_| self.report_exhausted())
     }
 
     fn report_exhausted(&self) -> Error {

@@ -2,13 +2,13 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use parking_lot::{Mutex, MutexGuard};
 use replica::Histogram;
+use runtime::time::Instant;
 use serde::Serialize;
-use tokio::time::MissedTickBehavior;
 
 use super::requests::{Operation, Outcome};
 use super::{Metrics, Reading, events};
@@ -144,12 +144,11 @@ impl Metrics {
     /// Reads the node's state each second and at each change of its role. Never completes.
     pub(crate) async fn record_history(self: &Arc<Self>) {
         let mut role_changes = self.backend.log.events().chain(stream::pending());
-        let mut ticks = tokio::time::interval(SAMPLE_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = runtime::time::interval(SAMPLE_INTERVAL);
         loop {
-            let is_tick = tokio::select! { _ = ticks.tick() => true, _ = role_changes.next() => false };
+            let is_tick = tokio::select! { biased; _ = ticks.tick() => true, _ = role_changes.next() => false };
             let metrics = self.clone();
-            if let Ok(now) = tokio::task::spawn_blocking(move || metrics.read()).await {
+            if let Ok(now) = runtime::task::spawn_blocking(move || metrics.read()).await {
                 self.add_to_history(&now, is_tick);
             }
         }

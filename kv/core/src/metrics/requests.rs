@@ -1,10 +1,11 @@
 //! The durations of client requests, by interface, operation and outcome. Clients cannot create label values.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use replica::Histogram;
+use runtime::time::Instant;
 
 /// The front end that received a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -64,7 +64,7 @@ impl ReadQueue {
         if begins_batch && state.workers < WORKERS_MAX {
             state.workers += 1;
             drop(state);
-            tokio::spawn(Worker { shared: self.0.clone(), has_ended: false }.run());
+            runtime::spawn(Worker { shared: self.0.clone(), has_ended: false }.run());
         }
         Ok(())
     }
@@ -80,7 +80,8 @@ impl Worker {
     async fn run(mut self) {
         while let Some(batch) = self.next_batch() {
             let shared = self.shared.clone();
-            let reading = tokio::task::spawn_blocking(move || batch.into_iter().map(|read| read(&shared.kv)).collect());
+            let reading =
+                runtime::task::spawn_blocking(move || batch.into_iter().map(|read| read(&shared.kv)).collect());
             // The task fails only if the node stops.
             let deliveries: Vec<_> = reading.await.unwrap_or_default();
             deliveries.into_iter().for_each(|deliver| deliver());

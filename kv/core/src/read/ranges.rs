@@ -140,7 +140,7 @@ mod tests {
                 reader.execute_for(&principal, &Op::Range(range.clone())).await.unwrap();
             };
             // The timeout only turns a deadlock into a failure.
-            let outcome = tokio::time::timeout(Duration::from_secs(60), reads).await;
+            let outcome = runtime::time::timeout(Duration::from_secs(60), reads).await;
             drop(senders);
             outcome
         };

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
+use runtime::time::Instant;
 
 /// A node is idle once it has logged less than [`LOGGED_BYTES_MAX`] for this long.
 const IDLE_TIME: Duration = Duration::from_secs(15);
@@ -62,7 +62,7 @@ mod tests {
     async fn attempts(schedule: &mut IdleSchedule, sizes: &mut Sizes, logged_bytes_per_second: u64) -> usize {
         let mut attempts = 0;
         for _ in 0..60 {
-            tokio::time::sleep(Duration::from_secs(1)).await;
+            runtime::time::sleep(Duration::from_secs(1)).await;
             sizes.logged_bytes += logged_bytes_per_second;
             if schedule.is_due(*sizes) {
                 schedule.attempted(*sizes);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::{EngineStatus, LogIndex, NodeId, ReadMode, ReplicatedLog};
-use tokio::time::{Instant, sleep};
+use runtime::time::{Instant, sleep};
 
 use super::defragment::Request;
 use super::idle::{IdleSchedule, Sizes};
@@ -65,6 +65,7 @@ pub(super) async fn run(monitor: &SpaceMonitor, disk: &Arc<dyn Disk>) {
     let mut requests = monitor.defragmenter.requests().await;
     loop {
         tokio::select! {
+            biased;
             Ok(()) = measurements.changed() => {}
             Some(request) = requests.recv() => defragment(&monitor.backend, disk, request).await,
             else => return,

@@ -5,11 +5,12 @@
 //! entry and takes the leader's reply to it, which tells a lagging node from a missing quorum.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{LogIndex, ReadMode, Rejection, ReplicatedLog, RequestError, Stalls};
 use parking_lot::Mutex;
+use runtime::time::Instant;
 use tokio::sync::watch;
 
 use super::Status;
@@ -81,7 +82,7 @@ enum Failure {
 /// Commits an empty entry, and waits until this node has applied it.
 async fn probe(log: &dyn ReplicatedLog) -> Outcome {
     let mut written = log.read_barrier(ReadMode::Log, PROBE_TIMEOUT);
-    if let Ok(outcome) = tokio::time::timeout(PROBE_INTERVAL, &mut written).await {
+    if let Ok(outcome) = runtime::time::timeout(PROBE_INTERVAL, &mut written).await {
         return outcome.map(drop).map_err(Failure::Log);
     }
     let at_leader = log.propose_with_early_reply(Bytes::new(), PROBE_TIMEOUT - PROBE_INTERVAL);
@@ -125,7 +126,7 @@ impl Probes {
         let (sender, outcome) = watch::channel(None);
         let log = log.clone();
         // Spawn a separate task: clients that give up early must not cause more probes.
-        tokio::spawn(async move {
+        runtime::spawn(async move {
             let outcome = probe(&*log).await;
             sender.send_replace(Some(outcome));
         });

@@ -14,7 +14,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Proposes expiry commands while this node is the leader. Never returns.
 pub(crate) async fn run(backend: &Backend, writer: &Writer) {
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        runtime::time::sleep(POLL_INTERVAL).await;
         // One entry expires only a bounded number of leases, so repeat until none is due.
         while let Some(command) = next_command(backend).await {
             if let Err(error) = writer.propose_own_mvcc(Command::Lease(command)).await {
@@ -32,7 +32,7 @@ async fn next_command(backend: &Backend) -> Option<LeaseCommand> {
     leading_ballot(backend)?;
     let kv = backend.kv.clone();
     // The engine runs on this thread, and must not wait for the state machine.
-    let expiry = tokio::task::spawn_blocking(move || kv.lease_expiry()).await.ok()??;
+    let expiry = runtime::task::spawn_blocking(move || kv.lease_expiry()).await.ok()??;
     // Get the ballot after the read, so that the read's log time cannot come from a later leader.
     let leader = leading_ballot(backend)?;
     (expiry.is_due || expiry.leader != leader).then_some(LeaseCommand::Expire { leader, due_before: expiry.now })

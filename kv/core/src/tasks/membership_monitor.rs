@@ -11,7 +11,7 @@ use consensus_api::{
     AppliedMembership, EngineStatus, MemberChange, Membership, ReplicaStatus, ReplicatedLog, RequestError,
 };
 use kv_api::protocol::Consistency;
-use tokio::time::Instant;
+use runtime::time::Instant;
 
 use crate::backend::{Backend, Identity, NOT_A_MEMBER};
 
@@ -41,7 +41,7 @@ async fn warn_if_removed(log: &dyn ReplicatedLog, identity: Identity) {
         if detector.detects_removal(&status, Instant::now()) {
             tracing::warn!(node = identity.node.0, version = status.membership.version, "{NOT_A_MEMBER}");
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        runtime::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -77,12 +77,12 @@ async fn become_voter(backend: &Backend) {
                         tracing::info!(%error, "no vote yet, retrying");
                         last_error = error;
                     } else {
-                        tokio::time::sleep(POLL_INTERVAL).await;
+                        runtime::time::sleep(POLL_INTERVAL).await;
                     }
                 }
             },
         }
-        tokio::time::sleep(RETRY_PAUSE).await;
+        runtime::time::sleep(RETRY_PAUSE).await;
     }
 }
 
@@ -140,7 +140,7 @@ impl RemovalDetector {
         if status.leader.is_some() {
             self.last_leader_at = now;
         }
-        let removed = self.was_member || now.duration_since(self.last_leader_at) >= LEADERLESS_MAX;
+        let removed = self.was_member || now.saturating_duration_since(self.last_leader_at) >= LEADERLESS_MAX;
         removed && !std::mem::replace(&mut self.reported, removed)
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kv_api::mvcc::Command;
 use kv_api::protocol::Consistency;
-use tokio::time::{Instant, sleep};
+use runtime::time::{Instant, sleep};
 
 use crate::backend::Backend;
 use crate::error::Error;
@@ -64,7 +64,7 @@ mod tests {
         let backend = &service.backend;
         // The columns are the wanted URL, and the number of entries after the task has run.
         for (wanted, entries) in [(None, 0), (Some("a"), 1), (Some("b"), 2), (None, 3)] {
-            tokio::time::timeout(3 * CHECK_INTERVAL, run(backend, service.write(), wanted.map(str::to_owned)))
+            runtime::time::timeout(3 * CHECK_INTERVAL, run(backend, service.write(), wanted.map(str::to_owned)))
                 .await
                 .unwrap_err();
             assert_eq!(backend.kv.client_urls().get(&NodeId(1)).map(String::as_str), wanted);

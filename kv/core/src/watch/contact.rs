@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use consensus_api::Rejection;
 use kv_api::protocol::Consistency;
+use runtime::time::Instant;
 use tokio::sync::Mutex;
-use tokio::time::Instant;
 
 use crate::backend::Backend;
 use crate::error::Error;
@@ -35,7 +35,7 @@ impl Contact {
     /// Checks periodically that the node is in contact with the leader, and returns the error once it is not.
     pub(super) async fn lost(&self) -> Error {
         loop {
-            tokio::time::sleep(self.interval()).await;
+            runtime::time::sleep(self.interval()).await;
             if let Err(error) = self.check().await {
                 return error;
             }

@@ -11,8 +11,8 @@ use std::time::Duration;
 use kv_api::KeyRange;
 use kv_api::mvcc::{EventPage, EventQuery, Rejection};
 use parking_lot::{Mutex, MutexGuard};
+use runtime::task::JoinHandle;
 use tokio::sync::{Notify, watch};
-use tokio::task::JoinHandle;
 
 use super::range_index::RangeIndex;
 use super::recent::{Recent, memory_bytes};
@@ -80,7 +80,7 @@ impl Feed {
             previous_wanted_by: 0,
             failure: None,
         }));
-        Arc::new(Feed { task: tokio::spawn(run(source, state.clone())), state })
+        Arc::new(Feed { task: runtime::spawn(run(source, state.clone())), state })
     }
 
     pub(super) fn has_failed(&self) -> bool {
@@ -140,7 +140,7 @@ async fn read_next(source: &Source, state: &Mutex<State>) -> Result<(), Error> {
     // Let the woken watches take their turns before the pause starts, because their turns may outlast the pause.
     tokio::task::yield_now().await;
     if has_caught_up {
-        tokio::time::sleep((PAUSE_PER_WATCH * woken).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+        runtime::time::sleep((PAUSE_PER_WATCH * woken).clamp(PAUSE_MIN, PAUSE_MAX)).await;
     }
     Ok(())
 }

@@ -121,7 +121,7 @@ impl Watches {
         loop {
             let (backend, key) = (self.source.backend.clone(), key.clone());
             // Reading and encoding a page may take milliseconds, which is too long for a runtime thread.
-            let read = tokio::task::spawn_blocking(move || read_and_encode(&backend, &key, encoder, bytes_max)).await;
+            let read = runtime::task::spawn_blocking(move || read_and_encode(&backend, &key, encoder, bytes_max)).await;
             // The task fails only if the runtime shuts down.
             match read.map_err(|_| Error::stopping())?? {
                 Read::Page(page) => {

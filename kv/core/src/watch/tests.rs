@@ -6,8 +6,8 @@ use bytes::Bytes;
 use consensus_api::Rejection;
 use kv_api::wire::{FrameReader, WatchEvent, append_frame};
 use kv_api::{Command, Expect, KeyRange, Operation, Txn, WatchPosition};
+use runtime::time::timeout;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
 
 use super::watcher::PROGRESS_INTERVAL;
 use super::*;
@@ -227,7 +227,7 @@ async fn a_quiet_watcher_skips_revisions_that_the_node_has_removed_since() {
     let mut watcher = node.watch("quiet", WatchPosition::before(1)).await.unwrap();
     let writes = async {
         for key in ["a", "b", "c", "quiet"] {
-            tokio::time::sleep(Duration::from_millis(100)).await;
+            runtime::time::sleep(Duration::from_millis(100)).await;
             node.put(key, 1).await;
         }
     };

@@ -9,8 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use kv_api::protocol::ErrorCode;
 use kv_api::{KeyRange, WatchPosition};
+use runtime::time::{Instant, sleep_until};
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{Instant, sleep_until};
 
 use super::feed::PROGRESS_BYTES;
 use super::pages::{Encoder, PageKey, SharedPage};

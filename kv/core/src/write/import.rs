@@ -48,7 +48,7 @@ impl Writer {
         // Another node may have received the earlier steps.
         self.backend.barrier(Consistency::Linearizable, timeout).await?;
         let kv = self.backend.kv.clone();
-        let bytes = tokio::task::spawn_blocking(move || kv.import_bytes(id)).await.map_err(|_| Error::stopping())?;
+        let bytes = runtime::task::spawn_blocking(move || kv.import_bytes(id)).await.map_err(|_| Error::stopping())?;
         let bytes = bytes.map_err(|error| self.backend.machine_error(error))?;
         let Some((items_bytes, index_bytes)) = bytes else { return Ok(()) };
         let checked = self.space.space().check_growth(Usage { items_bytes, index_bytes }, Growth::NEW_KEY);

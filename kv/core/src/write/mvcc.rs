@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use consensus_api::Rejection;
 use kv_api::mvcc::{Command, LeaseCommand, Op, Reply, Txn};
-use tokio::time::Instant;
+use runtime::time::Instant;
 
 use super::Writer;
 use super::node_session::outcome_in;

@@ -16,7 +16,7 @@ use std::time::Duration;
 use consensus_api::RequestError;
 use kv_api::{Batch, Command, Reply, Request, SessionId, SessionOwner, SessionTag, mvcc};
 use kv_machine::{AuthState, SESSION_TTL_MS_DEFAULT};
-use tokio::time::Instant;
+use runtime::time::Instant;
 
 use super::waiter::{Response, Waiter};
 use super::{Admitted, Writer};
@@ -56,7 +56,8 @@ impl NodeSession {
     }
 
     async fn open(&mut self, writer: &Writer, timeout: Duration) {
-        let (client, nonce) = (Ipv4Addr::UNSPECIFIED.into(), SessionOwner::Node.nonce(rand::random()));
+        let (client, nonce) =
+            (Ipv4Addr::UNSPECIFIED.into(), SessionOwner::Node.nonce(runtime::random_from(rand::random)));
         match writer.propose_own(Command::OpenSession { ttl_ms: SESSION_TTL_MS_DEFAULT, client, nonce }, timeout).await
         {
             Ok(Reply::SessionOpened { session, .. }) => self.id = Some(session),

@@ -21,8 +21,8 @@ use futures_util::future::join_all;
 use kv_api::{Batch, Quantity, Reply, SessionLimit};
 use kv_machine::AuthState;
 use parking_lot::Mutex;
+use runtime::time::Instant;
 use tokio::sync::oneshot;
-use tokio::time::Instant;
 
 use super::node_session::NodeSession;
 use super::waiter::{Response, Waiter};
@@ -83,7 +83,7 @@ impl WriteQueue {
         };
         if is_first {
             // The proposal needs a task of its own, because each client may leave at any time.
-            tokio::spawn(self.clone().propose_waiting(writer.clone()));
+            runtime::spawn(self.clone().propose_waiting(writer.clone()));
         }
         responded.unwrap_or_else(|_| Response::Done(Err(Unknown::Abandoned("the node has stopped").into())))
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use kv_api::protocol::Consistency;
 use kv_api::{Command, Reply, Request, SessionTag, Txn};
-use tokio::time::Instant;
+use runtime::time::Instant;
 
 use super::{Admitted, Writer};
 use crate::auth::Principal;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use kv_api::{Command, Reply, Request};
 use kv_machine::AuthState;
-use tokio::time::Instant;
+use runtime::time::Instant;
 
 use super::waiter::Response;
 use super::{Admitted, Writer};

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use kv_api::Reply;
 use kv_machine::AuthState;
+use runtime::time::Instant;
 use tokio::sync::oneshot;
-use tokio::time::Instant;
 
 use crate::error::Error;
 use crate::memory::Reservation;

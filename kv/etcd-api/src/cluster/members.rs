@@ -6,7 +6,7 @@
 use consensus_api::{AppliedMembership, Member, MemberChange, Membership, NodeId, StoreId};
 use kv_api::mvcc::Command;
 use kv_core::Service;
-use tokio::time::Instant;
+use runtime::time::Instant;
 
 use crate::Client;
 use crate::error::AdminError;

@@ -10,7 +10,7 @@ use kv_api::mvcc::{
 use kv_api::{KeyRange, Relation, ScanItem};
 use kv_core::Limit;
 use kv_core::fairness::AccountLimits;
-use tokio::runtime::Handle;
+use runtime::task::Handle;
 use tokio::sync::Semaphore;
 use tonic::Status;
 
@@ -57,7 +57,7 @@ impl Queues {
     /// Pauses between two checks of the store; see [`PAUSE_PER_WAITER`].
     pub(super) async fn pause(&self) {
         // The cast is exact: the value is at most a small constant.
-        tokio::time::sleep(PAUSE_PER_WAITER * (WAITERS_MAX - self.slots.available_permits()) as u32).await;
+        runtime::time::sleep(PAUSE_PER_WAITER * (WAITERS_MAX - self.slots.available_permits()) as u32).await;
     }
 
     /// Puts the key for this lease, and waits until the key is first in the queue. An existing key keeps its position.
@@ -74,7 +74,7 @@ impl Queues {
         let slot = self.reserve(&client)?;
         let lease = if lease == 0 { lease::grant(&client, 0, TTL_S_DEFAULT).await?.0 } else { LeaseId(lease) };
         // Spawn a task, because a put that outlasts the call must still be undone.
-        let joined = tokio::spawn(Waiter::join(client, queue, lease, value, slot)).await;
+        let joined = runtime::spawn(Waiter::join(client, queue, lease, value, slot)).await;
         let mut waiter = joined.map_err(|error| Error::Unknown(error.to_string()))?.map_err(status_of)?;
         let revision = tokio::select! {
             biased;
@@ -173,7 +173,7 @@ impl Waiter {
 
 impl Drop for Waiter {
     fn drop(&mut self) {
-        let (Some(slot), Ok(runtime)) = (self.slot.take(), Handle::try_current()) else { return };
+        let (Some(slot), Some(runtime)) = (self.slot.take(), Handle::try_current()) else { return };
         let (client, removal) = (self.client.clone(), self.removal());
         runtime.spawn(async move {
             if let Err(error) = remove(&client, removal).await {
@@ -196,7 +196,7 @@ async fn remove(client: &Client, removal: Op) -> Result<Reply, Error> {
         }
         match outcome {
             Err(Error::NoLeader | Error::Unavailable(_) | Error::Unknown(_) | Error::Busy) => {
-                tokio::time::sleep(REMOVAL_INTERVAL).await;
+                runtime::time::sleep(REMOVAL_INTERVAL).await;
             }
             outcome => return outcome,
         }

@@ -29,7 +29,7 @@ struct LockFixture {
 
 /// The clock is paused, so this returns when no task has work left.
 async fn until_idle() {
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    runtime::time::sleep(Duration::from_secs(1)).await;
 }
 
 impl LockFixture {
@@ -174,7 +174,7 @@ async fn a_waiter_that_is_no_longer_a_user_fails_and_leaves_no_key() {
     let node = LockFixture::new();
     let [_holder, waiter] = [node.lock(1).await, node.lock(2).await];
     node.test.set_denied(true);
-    tokio::time::sleep(Duration::from_secs(5)).await;
+    runtime::time::sleep(Duration::from_secs(5)).await;
     assert_eq!((ended(waiter).unwrap_err().code(), node.test.log.kv.key_count()), (Code::PermissionDenied, 1));
 }
 
@@ -193,11 +193,11 @@ async fn a_waiter_that_fails_without_a_quorum_leaves_when_the_quorum_is_back() {
     let node = LockFixture::new();
     let [holder, waiter] = [node.lock(1).await, node.lock(2).await];
     node.test.set_partitioned(true);
-    tokio::time::sleep(CONTACT_INTERVAL).await;
+    runtime::time::sleep(CONTACT_INTERVAL).await;
     until_idle().await;
     assert_eq!((ended(waiter).unwrap_err().code(), node.test.log.kv.key_count()), (Code::Unavailable, 2));
     node.test.set_partitioned(false);
-    tokio::time::sleep(CONTACT_INTERVAL).await;
+    runtime::time::sleep(CONTACT_INTERVAL).await;
     let next = node.lock(3).await;
     node.unlock(ended(holder).unwrap()).await;
     assert_eq!(ended(next).unwrap(), "n/3");

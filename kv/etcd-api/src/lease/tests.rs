@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::stream;
 use kv_api::mvcc::{Op, Put};
-use tokio::time::Instant;
+use runtime::time::Instant;
 use tonic::Code;
 
 use super::*;
@@ -29,7 +29,7 @@ async fn renew_all<F: Future<Output = Result<Reply, Error>> + Send + 'static>(
 
 /// Takes as many milliseconds as the lease's id says, and then fails.
 async fn fail_slowly(lease: LeaseId, error: Error) -> Result<Reply, Error> {
-    tokio::time::sleep(Duration::from_millis(lease.0.unsigned_abs())).await;
+    runtime::time::sleep(Duration::from_millis(lease.0.unsigned_abs())).await;
     Err(error)
 }
 

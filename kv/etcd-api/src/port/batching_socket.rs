@@ -182,6 +182,6 @@ mod tests {
         let socket = TokioIo::new(BatchingSocket::new(server, &LARGE_BATCHES));
         tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(socket, service_fn(respond)));
         client.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
-        tokio::time::timeout(Duration::from_secs(1), client.read_exact(&mut [0; 10_000])).await.unwrap().unwrap();
+        runtime::time::timeout(Duration::from_secs(1), client.read_exact(&mut [0; 10_000])).await.unwrap().unwrap();
     }
 }

@@ -52,7 +52,7 @@ async fn all_watches_of_a_stream_can_be_created_at_once() {
     for number in 0..WATCHES {
         // A response has less than 256 bytes, so the last byte of its prefix is its length.
         while received.len() < 5 || received.len() < 5 + usize::from(received[4]) {
-            let data = tokio::time::timeout(Duration::from_secs(60), body.data()).await.unwrap().unwrap().unwrap();
+            let data = runtime::time::timeout(Duration::from_secs(60), body.data()).await.unwrap().unwrap().unwrap();
             body.flow_control().release_capacity(data.len()).unwrap();
             received.extend_from_slice(&data);
         }

@@ -51,7 +51,7 @@ async fn requests_in(bytes: Vec<u8>, read_bytes: usize, count: usize) -> Vec<Req
     let mut connection = h2::server::handshake(socket).await.unwrap();
     let mut accepted = Vec::new();
     while accepted.len() < count {
-        let next = tokio::time::timeout(Duration::from_secs(1), connection.accept()).await;
+        let next = runtime::time::timeout(Duration::from_secs(1), connection.accept()).await;
         accepted.push(next.unwrap().unwrap().unwrap());
     }
     accepted.into_iter().map(|(request, _)| request.map(drop)).collect()

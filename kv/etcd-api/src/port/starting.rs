@@ -20,7 +20,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(1);
 
 /// Responds to `/livez` with 200, and to all else with `Unavailable` and `progress`, until the future is dropped.
 pub(super) async fn serve(listener: Arc<Listener>, progress: watch::Receiver<String>) {
-    tokio::time::sleep(SILENCE_MAX).await;
+    runtime::time::sleep(SILENCE_MAX).await;
     let handler: Handler = Arc::new(move |accepted| Box::pin(serve_connection(accepted, progress.clone())));
     listener.serve(handler, std::future::pending()).await;
 }
@@ -30,11 +30,12 @@ async fn serve_connection(Accepted { stream, mut stopped, .. }: Accepted, progre
     let protocols = protocols();
     let mut connection = std::pin::pin!(protocols.serve_connection(TokioIo::new(stream), service));
     tokio::select! {
+        biased;
         _ = connection.as_mut() => return,
         _ = stopped.changed() => connection.as_mut().graceful_shutdown(),
     }
     // The client connects again, and reaches the node's server.
-    let _ = tokio::time::timeout(SILENCE_MAX, connection).await;
+    let _ = runtime::time::timeout(SILENCE_MAX, connection).await;
 }
 
 fn respond<B>(request: &Request<B>, progress: &watch::Receiver<String>) -> Response<Body> {

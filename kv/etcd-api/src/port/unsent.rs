@@ -8,7 +8,7 @@ use bytes::Bytes;
 use kv_core::Limit;
 use kv_core::listener::STALL_MAX;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep};
+use runtime::time::{Instant, sleep};
 
 /// Consecutive parts whose deadlines differ by at most this time share an entry, which keeps the list short under load.
 const GROUP_SPAN: Duration = Duration::from_secs(1);
@@ -70,7 +70,7 @@ mod tests {
     async fn a_part_of_any_size_that_stays_unsent_is_a_stall() {
         for bytes in [1, 100_000] {
             let unsent = Unsent::default();
-            let stalls_within = async |time| tokio::time::timeout(time, unsent.stalled()).await.is_ok();
+            let stalls_within = async |time| runtime::time::timeout(time, unsent.stalled()).await.is_ok();
             drop(unsent.track(vec![0; bytes].into(), ()));
             assert!(!stalls_within(2 * STALL_MAX).await);
             let _part = unsent.track(vec![0; bytes].into(), ());

@@ -37,7 +37,7 @@ impl Converter {
         let of_user = self.threads_of_users.acquire(sender.account()).await;
         // The semaphore is never closed.
         let of_node = self.threads.clone().acquire_owned().await.ok();
-        let task = tokio::task::spawn_blocking(move || {
+        let task = runtime::task::spawn_blocking(move || {
             // The conversion continues if the call is cancelled, so it must own the permits.
             let _permits = (of_user, of_node);
             convert()

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use runtime::time::Instant;
 
 use crate::{Error, Store};
 
@@ -30,7 +30,7 @@ impl Health {
         latest.take_if(|(began, _)| began.elapsed() >= PROBE_INTERVAL);
         let (_, probe) = latest.get_or_insert_with(|| {
             // Spawn a task, because other reads may wait for this barrier even after the client has left.
-            let barrier = tokio::spawn(async move { store.read_barrier().await });
+            let barrier = runtime::spawn(async move { store.read_barrier().await });
             (Instant::now(), barrier.map(|outcome| outcome.unwrap_or(Err(Error::Stopping))).boxed().shared())
         });
         probe.clone()

@@ -63,7 +63,7 @@ impl Memory {
             return outcome;
         }
         let late = |_| Error::Invalid("the request did not arrive in time; send it again".into());
-        tokio::time::timeout(BODY_TIMEOUT, reading).await.map_err(late)?
+        runtime::time::timeout(BODY_TIMEOUT, reading).await.map_err(late)?
     }
 
     async fn collect(&self, body: &mut Body, bytes_max: usize, sender: &Client) -> Result<(Bytes, Reservation), Error> {

@@ -32,8 +32,9 @@ type Part = (Result<Bytes, Status>, Option<Reservation>, OwnedSemaphorePermit);
 pub(super) fn read_ahead(body: Body, pool: MemoryPool, sender: Arc<Client>) -> Body {
     let (queue, mut receiver) = mpsc::unbounded_channel::<Part>();
     // The task must take all frames that h2 has buffered in one turn. The connection pauses to give it that turn.
-    tokio::spawn(tokio::task::coop::unconstrained(async move {
+    runtime::spawn(tokio::task::coop::unconstrained(async move {
         tokio::select! {
+            biased;
             () = queue.closed() => {}
             () = fill(&queue, body, &pool, &sender) => {}
         }
@@ -78,7 +79,7 @@ mod tests {
             node.set_denied(is_denied);
             let frames = (0..100_u8).map(|byte| Ok::<_, Status>(Frame::data(Bytes::from(vec![byte]))));
             let body = read_ahead(Body::new(StreamBody::new(stream::iter(frames))), pool.clone(), node.client.clone());
-            tokio::time::sleep(Duration::from_millis(1)).await;
+            runtime::time::sleep(Duration::from_millis(1)).await;
             assert_eq!(pool.reserved_bytes(), reserved_bytes);
             assert_eq!(body.collect().await.unwrap().to_bytes(), (0..100).collect::<Vec<u8>>());
             assert_eq!(pool.reserved_bytes(), 0);

@@ -73,12 +73,13 @@ pub(super) fn end_of_stream(
         let Some(store) = store else { return std::future::pending().await };
         let mut missed = 0;
         while missed < LEADER_CHECKS {
-            tokio::time::sleep(LEADER_CHECK_INTERVAL).await;
+            runtime::time::sleep(LEADER_CHECK_INTERVAL).await;
             missed = if store.leader().await.is_ok() { 0 } else { missed + 1 };
         }
     };
     Box::pin(async move {
         tokio::select! {
+            biased;
             _ = is_stopping.wait_for(|is_stopping| *is_stopping) => Error::Stopping,
             () = leader_lost => Error::NoLeader,
             // After this code, clients resume their streams, and log in again if necessary.

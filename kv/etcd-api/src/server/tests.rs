@@ -207,7 +207,7 @@ async fn a_stream_ends_without_a_leader_if_it_asks_for_that_and_else_at_the_stop
     node.test.set_partitioned(true);
     assert_eq!(line(&mut strict).await["error"]["message"], "etcdserver: no leader");
     assert_eq!(node.failed_grpc("/etcdserverpb.KV/Range", Body::empty()).await.1, "etcdserver: no leader");
-    assert!(tokio::time::timeout(Duration::from_secs(60), patient.frame()).await.is_err());
+    assert!(runtime::time::timeout(Duration::from_secs(60), patient.frame()).await.is_err());
     node.server.stop();
     assert_eq!(line(&mut patient).await["error"]["grpc_code"], 14);
     assert!(patient.frame().await.is_none());
@@ -222,15 +222,15 @@ async fn a_client_that_is_no_user_cannot_keep_a_stream() {
     for body in [&mut watch, &mut renewals] {
         assert!(line(body).await["result"].is_object());
     }
-    tokio::time::sleep(Duration::from_secs(60)).await;
+    runtime::time::sleep(Duration::from_secs(60)).await;
     node.test.set_denied(true);
     let (_, mut rejected) = node.send(Request::post("/v3/watch"), open_body(create)).await;
     assert_eq!(line(&mut rejected).await["result"]["canceled"], true);
     for body in [&mut watch, &mut renewals, &mut rejected] {
-        let last = tokio::time::timeout(Duration::from_secs(5), line(body)).await.unwrap();
+        let last = runtime::time::timeout(Duration::from_secs(5), line(body)).await.unwrap();
         assert_eq!(last["error"]["grpc_code"], 14);
     }
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    runtime::time::sleep(Duration::from_secs(1)).await;
     assert!(!node.test.store.service.watch().has_subscriptions());
 }
 

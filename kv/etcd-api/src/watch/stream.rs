@@ -11,8 +11,8 @@ use kv_core::Limit;
 use kv_core::fairness::AccountLimits;
 use kv_core::memory::Reservation;
 use kv_core::watch::{PAGE_BYTES_MAX, Subscription, Turn};
+use runtime::time::Instant;
 use tokio::sync::{Semaphore, mpsc};
-use tokio::time::{Instant, MissedTickBehavior};
 use tonic::Status;
 
 use super::fragments::fragments;
@@ -84,8 +84,9 @@ impl WatchStream {
     /// the stream holds a lock or a permit that other watches need.
     pub(super) fn spawn(mut self, requests: Requests) -> Responses {
         let (sender, mut receiver) = mpsc::channel(1);
-        let task = tokio::spawn(async move {
+        let task = runtime::spawn(async move {
             tokio::select! {
+                biased;
                 end = self.run(requests, &sender) => end.err(),
                 () = sender.closed() => None,
             }
@@ -105,8 +106,7 @@ impl WatchStream {
         // Keep serving the watches after the client has closed its side of the stream.
         let mut requests = requests.chain(stream::pending());
         let interval = self.store.service.settings().progress_interval;
-        let mut timer = tokio::time::interval_at(Instant::now() + interval, interval);
-        timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut timer = runtime::time::interval_at(Instant::now() + interval, interval);
         while let Ok(space) = sender.reserve().await {
             let mut request = None;
             tokio::select! {

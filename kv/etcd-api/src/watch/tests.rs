@@ -83,7 +83,7 @@ impl Stream {
     }
 
     async fn next(&mut self) -> Option<WatchResponse> {
-        Some(tokio::time::timeout(QUIET, self.responses.next()).await.ok()?.unwrap().unwrap())
+        Some(runtime::time::timeout(QUIET, self.responses.next()).await.ok()?.unwrap().unwrap())
     }
 
     async fn drain(&mut self) -> Vec<WatchResponse> {
@@ -217,7 +217,7 @@ async fn a_watch_gets_pages_only_while_its_client_is_far_behind() {
         for _ in 0..100 {
             node.put_all(&["a", "b", "c", "d"], 1);
         }
-        tokio::time::sleep(QUIET).await;
+        runtime::time::sleep(QUIET).await;
     }
     let counts: Vec<_> = stream.summary().await.iter().map(|response| response.2).collect();
     assert_eq!(counts.iter().sum::<usize>(), 8000);
@@ -260,7 +260,7 @@ async fn only_quiet_watches_that_ask_for_it_send_their_progress() {
     }
     node.put("a");
     assert_eq!(stream.summary().await, [(2, 2, 1)]);
-    tokio::time::sleep(PROGRESS_INTERVAL).await;
+    runtime::time::sleep(PROGRESS_INTERVAL).await;
     assert_eq!(stream.summary().await, [(1, 2, 0)]);
 }
 
@@ -337,7 +337,7 @@ async fn a_full_node_rejects_watches_until_a_stream_is_dropped() {
         let last = node.watch(key("a")).await;
         assert!(node.open().create(key("a")).await.cancel_reason.contains(&limit.to_string()));
         drop(last);
-        tokio::time::sleep(QUIET).await;
+        runtime::time::sleep(QUIET).await;
         assert_eq!(slots.available_permits(), 1);
         assert!(!node.test.store.service.watch().has_subscriptions());
     }

@@ -106,7 +106,7 @@ impl Context {
             }
             return Err(memory::too_large(bytes_max));
         }
-        match tokio::time::timeout(self.service.settings().request_timeout, self.memory.read(&mut body, bytes_max))
+        match runtime::time::timeout(self.service.settings().request_timeout, self.memory.read(&mut body, bytes_max))
             .await
         {
             Ok(Ok(body)) => Ok(body),
@@ -133,7 +133,7 @@ impl Context {
             }
         };
         // On a timeout, respond anyway.
-        let _ = tokio::time::timeout(self.service.settings().request_timeout, rest).await;
+        let _ = runtime::time::timeout(self.service.settings().request_timeout, rest).await;
     }
 }
 

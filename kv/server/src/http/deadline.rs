@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use hyper::HeaderMap;
 use kv_api::protocol::TIMEOUT_HEADER;
-use tokio::time::Instant;
+use runtime::time::Instant;
 
 use super::errors::ApiError;
 use super::headers::number;

@@ -12,7 +12,7 @@ use kv_api::protocol::{
     TIMEOUT_PARAMETER,
 };
 use kv_core::admin::member_id;
-use tokio::time::Instant;
+use runtime::time::Instant;
 
 use super::access::audit_detail;
 use super::context::{ApiResult, Context, SharedContext, read_response, write_response};

@@ -43,7 +43,6 @@ mod sessions;
 mod snapshot;
 #[cfg(test)]
 mod tests;
-mod threads;
 mod txn;
 mod users;
 mod watch;
@@ -61,7 +60,6 @@ use context::Context;
 use errors::ApiError;
 
 pub use server::serve;
-pub use threads::HttpThreads;
 
 /// Returns the routes of a running node.
 pub fn router(service: Arc<Service>) -> Router {

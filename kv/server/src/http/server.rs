@@ -9,9 +9,10 @@ use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use kv_core::listener::{Accepted, HEAD_BYTES_MAX, Handler, HostNames, IDLE_MAX, Listener};
+use kv_hyper::HyperRuntime;
 
 /// Serves `router` over HTTP/1.1 until `stop` completes; see [`Listener::serve`].
 pub fn serve<'a>(listener: &'a Listener, router: Router, stop: BoxFuture<'a, ()>) -> BoxFuture<'a, ()> {
@@ -32,10 +33,11 @@ async fn serve_connection(router: Router, names: HostNames, accepted: Accepted) 
         router.call(request)
     });
     let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(IDLE_MAX).max_buf_size(HEAD_BYTES_MAX);
+    builder.timer(HyperRuntime).header_read_timeout(IDLE_MAX).max_buf_size(HEAD_BYTES_MAX);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
     // An error from `changed` means that the server was dropped, which also stops the connection.
     let ended = tokio::select! {
+        biased;
         outcome = connection.as_mut() => Some(outcome),
         _ = stopped.changed() => None,
     };

@@ -13,7 +13,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use consensus_api::Data;
 use futures_util::future::BoxFuture;
@@ -29,6 +29,7 @@ use kv_core::listener::{Stream, close_with};
 use kv_core::memory::Reservation;
 use kv_core::read::{Lookup, PendingGet};
 use kv_core::{AuthError, Service};
+use runtime::time::Instant;
 use tokio::sync::watch;
 use tokio::task::yield_now;
 

@@ -9,8 +9,8 @@ use kv_api::wire::{ClientHello, Failure, HelloError, HelloRejection, Leader, Pur
 use kv_core::Service;
 use kv_core::auth::{Caller, Need, Principal};
 use kv_core::listener::{Busy, Connection, Stream, close_with};
+use runtime::time::timeout;
 use tokio::io::AsyncReadExt;
-use tokio::time::timeout;
 
 use super::backlog::WINDOW;
 use super::failure;

@@ -12,8 +12,8 @@ use kv_api::wire::{FrameError, FrameReader, Requests};
 use kv_core::Error;
 use kv_core::listener::Stream;
 use kv_core::memory::{MemoryPool, Reservation};
+use runtime::time::{Instant, timeout_at};
 use tokio::io::AsyncReadExt;
-use tokio::time::{Instant, timeout_at};
 
 /// A frame up to this size needs no reservation, and is decoded on the connection's thread.
 const SMALL_BYTES_MAX: usize = 256 << 10;
@@ -102,7 +102,7 @@ impl IncomingFrames {
             return Ok(self.reader.next_message()?);
         }
         let (mut reader, reserved) = (std::mem::take(&mut self.reader), self.reserved.take());
-        let decoding = tokio::task::spawn_blocking(move || {
+        let decoding = runtime::task::spawn_blocking(move || {
             let requests = reader.next_message::<Requests>();
             // This frees the frame.
             reader.space();

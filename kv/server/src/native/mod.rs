@@ -31,9 +31,9 @@ use futures_util::future::BoxFuture;
 use kv_api::wire::{Failure, Leader, Purpose};
 use kv_core::listener::{Accepted, Handler, Listener};
 use kv_core::{Error, Service};
-use tokio::runtime::Handle;
+use runtime::task::Handle;
+use runtime::task::JoinHandle;
 use tokio::sync;
-use tokio::task::{JoinHandle, JoinSet};
 
 /// What all connections share.
 struct Shared {
@@ -91,6 +91,7 @@ async fn follow_leader(shared: &Shared) {
 async fn serve(shared: Arc<Shared>, Accepted { mut stream, caller, counted, mut stopped }: Accepted) {
     let (from, leader) = (caller.address, shared.leader.subscribe());
     let greeted = tokio::select! {
+        biased;
         greeted = Box::pin(hello::exchange(&shared.service, caller, &counted, &mut *stream)) => greeted,
         _ = stopped.changed() => return,
     };
@@ -101,10 +102,9 @@ async fn serve(shared: Arc<Shared>, Accepted { mut stream, caller, counted, mut 
     match purpose {
         Purpose::Requests => connection::serve(shared.service.clone(), principal, stream, leader, stopped).await,
         Purpose::Watch => {
-            // Dropping this set stops the watch.
-            let mut task = JoinSet::new();
-            task.spawn_on(watch::serve(shared.service.clone(), principal, stream, stopped), &shared.watch_runtime);
-            task.join_next().await;
+            let serving = watch::serve(shared.service.clone(), principal, stream, stopped);
+            // A task fails only by a panic, which has been logged.
+            let _ = shared.watch_runtime.spawn(serving).abort_on_drop().await;
         }
     }
 }

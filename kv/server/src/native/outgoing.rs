@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use kv_core::Limit;
 use kv_core::listener::Stream;
+use runtime::time::timeout;
 use tokio::io::AsyncWriteExt;
-use tokio::time::timeout;
 
 /// The maximum time for which a client may read nothing. The limit is needed because its unsent data holds memory.
 const STALL_MAX: Duration = Duration::from_secs(10);

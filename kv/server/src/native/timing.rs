@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Instant;
 
 use kv_api::wire::{ClientRequest, ClientResponse, Request, Response};
 use kv_api::{Command, Reply};
 use kv_core::Service;
 use kv_core::metrics::{Interface, Operation, Outcome};
+use runtime::time::Instant;
 
 pub(super) struct RequestTimers {
     service: Arc<Service>,

@@ -12,9 +12,9 @@ use kv_core::listener::{Stream, close_with};
 use kv_core::metrics::{Interface, Operation, Outcome};
 use kv_core::watch::Encoder;
 use kv_core::{Error, Service};
+use runtime::time::timeout;
 use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
-use tokio::time::timeout;
 
 use super::failure;
 use super::outgoing::write_all;
@@ -72,6 +72,7 @@ pub(super) async fn serve(
     };
     // In the last two cases the client tries to resume the watch, and then learns the reason.
     tokio::select! {
+        biased;
         () = watching => {}
         _ = service.auth().wait_for_revocation(&principal) => {}
         _ = stopped.changed() => {}
@@ -110,6 +111,7 @@ async fn send_changes(
 /// Runs `work` unless the client closes the connection first. A client sends nothing after its request.
 async fn unless_left<T>(stream: &mut dyn Stream, work: impl Future<Output = T>) -> Result<T, Ended> {
     tokio::select! {
+        biased;
         outcome = work => Ok(outcome),
         _ = stream.read_u8() => Err(Ended::Lost),
     }

@@ -1,7 +1,6 @@
 //! Executes the requests that a connection has taken from its backlog.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use consensus_api::Data;
 use kv_api::protocol::Consistency;
@@ -12,6 +11,7 @@ use kv_core::memory::{MemoryPool, Reservation};
 use kv_core::read::PendingGet;
 use kv_core::write::WriteBatch;
 use kv_core::{Error, Service};
+use runtime::time::Instant;
 
 use super::backlog::{Gets, Scan, Write};
 use super::failure;

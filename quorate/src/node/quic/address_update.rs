@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use consensus_api::{MemberChange, Membership, NodeId, ReadMode, ReplicatedLog, StoreIdent};
 use replica::StableMembers;
-use tokio::time::Instant;
+use runtime::time::Instant;
 use transport_quic::QuicTransport;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -21,7 +21,7 @@ pub(super) async fn run(log: &dyn ReplicatedLog, transport: &QuicTransport, iden
     let (node, address) = (ident.owner.node, transport.address());
     let (mut last_error, mut has_warned) = (String::new(), false);
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        runtime::time::sleep(POLL_INTERVAL).await;
         let status = log.status().engine;
         let member = status.membership.members.get(&node).filter(|member| member.store == ident.store);
         let Some(member) = member.filter(|_| status.leader.is_some() && !status.is_changing) else { continue };

@@ -27,7 +27,7 @@ pub(in crate::node) async fn wait_for_founders(
     store: &impl SupervisedStore,
     transport: &QuicTransport,
 ) -> Result<InitialCluster, StartError> {
-    let since = tokio::time::Instant::now();
+    let since = runtime::time::Instant::now();
     let (mut handshakes, mut rejections) = (transport.founders(), transport.rejections());
     let mut logged = Vec::new();
     loop {
@@ -46,6 +46,7 @@ pub(in crate::node) async fn wait_for_founders(
             logged = missing;
         }
         tokio::select! {
+            biased;
             Ok(()) = handshakes.changed() => {}
             Ok(()) = rejections.changed() => {}
             else => unreachable!("the transport owns both senders"),

@@ -15,7 +15,7 @@
 use std::time::Duration;
 
 use consensus_api::{ClusterId, InitialCluster, ReplicatedLog, SnapshotId, StoreIdent};
-use tokio::time::{Instant, timeout_at};
+use runtime::time::{Instant, timeout_at};
 use transport_quic::QuicTransport;
 
 use crate::node::error::OldClusterError;

@@ -58,7 +58,7 @@ pub(super) async fn detect(ident: &StoreIdent, transport: &QuicTransport, log: &
         if let Some(error) = found {
             return error;
         }
-        if let Ok(changed) = tokio::time::timeout(RECHECK_INTERVAL, rejections.changed()).await {
+        if let Ok(changed) = runtime::time::timeout(RECHECK_INTERVAL, rejections.changed()).await {
             assert!(changed.is_ok(), "the transport owns the sender");
         }
     }

@@ -271,7 +271,7 @@ async fn retries_for_a_lagging_learner_back_off_until_the_role_or_the_members_ch
         let paused = harness.pause_after(&mut id, Rejection::NotReady).await;
         assert!(paused < 2 * RETRY_PAUSE, "{paused:?}");
         let (paused, ()) = tokio::join!(harness.pause_after(&mut id, lags(5000)), async {
-            tokio::time::sleep(RETRY_PAUSE).await;
+            runtime::time::sleep(RETRY_PAUSE).await;
             harness.set_role(led_by(3));
         });
         assert!(paused < 2 * RETRY_PAUSE, "{paused:?}");

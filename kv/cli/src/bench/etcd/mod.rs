@@ -113,7 +113,7 @@ impl EtcdClient {
             // Box this future. It holds a whole handshake, which each call would otherwise move several times.
             None => Box::pin(self.channel()).await?,
         };
-        let outcome = tokio::time::timeout(self.settings.timeout, channel.unary(method, request)).await;
+        let outcome = runtime::time::timeout(self.settings.timeout, channel.unary(method, request)).await;
         let outcome = outcome.unwrap_or(Err(GrpcError::Timeout));
         if matches!(outcome, Err(GrpcError::Connect(_) | GrpcError::Broken(_) | GrpcError::Timeout)) {
             let (failures, open) = &mut *self.state.lock().await;
@@ -134,7 +134,7 @@ impl EtcdClient {
             return Ok(channel.clone());
         }
         let connect = Channel::connect(&self.endpoints[*failures % self.endpoints.len()], self.settings.value_bytes);
-        let channel = tokio::time::timeout(self.settings.timeout, connect).await;
+        let channel = runtime::time::timeout(self.settings.timeout, connect).await;
         let channel = channel.unwrap_or_else(|elapsed| Err(GrpcError::Connect(elapsed.into())));
         *failures += usize::from(channel.is_err());
         Ok(open.insert(Rc::new(channel?)).clone())

@@ -4,14 +4,14 @@
 //! The n-th put has the n-th value, so each watcher can check its events alone. An empty value ends the load.
 
 use std::cell::{Cell, RefCell};
-use std::time::Instant;
 
 use bytes::Bytes;
 use etcd_proto::{EventType, WatchCreateRequest, WatchRequest, WatchResponse, watch_request};
 use futures_util::future::try_join_all;
 use kv_client::Expect;
+use runtime::time::Instant;
+use runtime::time::timeout;
 use tokio::sync::Semaphore;
-use tokio::time::timeout;
 
 use super::EtcdClient;
 use crate::bench::latencies::Ended;

@@ -4,9 +4,10 @@
 //! At most one attempt runs at a time. An attempt is cancelled when its reason has changed: otherwise an attempt to
 //! reach a dead leader would delay the move to its successor.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use tokio::task::JoinHandle;
+use runtime::task::JoinHandle;
+use runtime::time::Instant;
 
 use super::{ActiveNode, Driver, DriverStatus};
 use crate::backoff::Backoff;
@@ -142,7 +143,7 @@ impl Driver {
             return Some(due);
         }
         let (addresses, dialer, cluster) = (self.addresses(&reason), self.dialer.clone(), self.cluster);
-        let task = tokio::spawn(async move { dialer.dial(&addresses, cluster).await });
+        let task = runtime::spawn(async move { dialer.dial(&addresses, cluster).await });
         self.first_id_after_dial = self.tracker.next_id();
         self.attempt = Some(Attempt { reason, task });
         None

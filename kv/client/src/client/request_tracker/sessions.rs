@@ -1,8 +1,9 @@
 //! Opens the session of the tracker, and replaces it once it has expired.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use kv_api::Reply;
+use runtime::time::Instant;
 
 use super::{Pending, RequestKind, RequestTracker, Waiter};
 use crate::client::error::ClientError;

@@ -125,10 +125,10 @@ async fn a_new_session_takes_an_early_reply_under_load() {
 async fn a_shared_entry_is_given_up_once_its_clients_have_left() {
     let log = FakeLog::alone();
     let gate = log.gate.lock().await;
-    tokio::time::timeout(TIMEOUT / 2, under_load(&log, vec![put(Expect::Any); 2])).await.unwrap_err();
-    tokio::time::sleep(WAIT_MAX).await;
+    runtime::time::timeout(TIMEOUT / 2, under_load(&log, vec![put(Expect::Any); 2])).await.unwrap_err();
+    runtime::time::sleep(WAIT_MAX).await;
     drop(gate);
-    tokio::time::sleep(WAIT_MAX).await;
+    runtime::time::sleep(WAIT_MAX).await;
     assert_eq!(*log.batches.lock(), [2]);
     assert!(log.kv.get(b"k").unwrap().is_none());
 }

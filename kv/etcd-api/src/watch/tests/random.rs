@@ -118,7 +118,7 @@ async fn every_watch_gets_exactly_its_events_and_can_resume_after_every_header()
                 }
                 2 => stream.send(Kind::CancelRequest(WatchCancelRequest { watch_id: rng.random_range(0..10) })),
                 3..6 => stream.send(PROGRESS),
-                6 => tokio::time::sleep(PROGRESS_INTERVAL).await,
+                6 => runtime::time::sleep(PROGRESS_INTERVAL).await,
                 7 => responses.extend(stream.drain().await),
                 8..20 => responses.extend(stream.next().await),
                 _ => write(&node, &mut rng, &mut history),

@@ -328,7 +328,7 @@ async fn a_watch_gets_no_change_after_a_revocation() {
     let events = node.router.clone().oneshot(request).await.unwrap().into_body();
     root.change_role("revoke", "ada", "read", "k").await.ok();
     assert_eq!(root.status("PUT /v1/kv/k").await, 200);
-    let events = tokio::time::timeout(Duration::from_secs(20), events.collect()).await.unwrap().unwrap().to_bytes();
+    let events = runtime::time::timeout(Duration::from_secs(20), events.collect()).await.unwrap().unwrap().to_bytes();
     let events = String::from_utf8_lossy(&events);
     assert!(
         events.contains("event: ended") && events.contains("forbidden") && !events.contains("event: put"),

@@ -60,7 +60,7 @@ async fn requests_are_counted_by_operation_and_outcome() {
 async fn a_request_whose_client_leaves_is_counted() {
     let node = HttpFixture::new();
     let _closed = node.log.gate.lock().await;
-    tokio::time::timeout(Duration::from_millis(1), node.put("/v1/kv/k", "v")).await.unwrap_err();
+    runtime::time::timeout(Duration::from_millis(1), node.put("/v1/kv/k", "v")).await.unwrap_err();
     node.assert_metrics([("put", "cancelled", 1), ("put", "ok", 0)].map(count)).await;
 }
 

@@ -97,7 +97,7 @@ async fn a_stopping_server_closes_idle_connections() {
     let client = HttpClient::new([address.to_string()]).unwrap();
     client.put(b"k", "v".into(), WriteOptions::default()).await.unwrap();
     drop(stop);
-    tokio::time::timeout(Duration::from_secs(4), serving).await.expect("the server did not stop").unwrap();
+    runtime::time::timeout(Duration::from_secs(4), serving).await.expect("the server did not stop").unwrap();
     let rejected = client.put(b"k", "v".into(), WriteOptions::default()).await;
     assert!(matches!(rejected, Err(HttpError::Unreachable { .. } | HttpError::Unknown { .. })), "{rejected:?}");
 }
@@ -111,14 +111,14 @@ async fn a_connection_is_closed_two_minutes_after_its_last_request() {
     idle.read_u8().await.unwrap();
     tokio::time::pause();
     let mut rest = Vec::new();
-    assert!(tokio::time::timeout(Duration::from_secs(100), idle.read_to_end(&mut rest)).await.is_err());
-    assert!(tokio::time::timeout(Duration::from_secs(30), idle.read_to_end(&mut rest)).await.is_ok());
+    assert!(runtime::time::timeout(Duration::from_secs(100), idle.read_to_end(&mut rest)).await.is_err());
+    assert!(runtime::time::timeout(Duration::from_secs(30), idle.read_to_end(&mut rest)).await.is_ok());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_body_that_takes_longer_than_the_request_timeout_is_rejected() {
     let node = HttpFixture::new();
-    let (since, limit) = (tokio::time::Instant::now(), node.service.settings().request_timeout);
+    let (since, limit) = (runtime::time::Instant::now(), node.service.settings().request_timeout);
     let body = Body::from_stream(futures_util::stream::pending::<Result<Bytes, std::convert::Infallible>>());
     node.put("/v1/kv/k", body).await.is_error(400, ErrorCode::BadInput);
     assert!((limit..2 * limit).contains(&since.elapsed()), "{:?}", since.elapsed());
@@ -128,7 +128,7 @@ async fn a_body_that_takes_longer_than_the_request_timeout_is_rejected() {
 async fn a_connection_that_sends_nothing_is_soon_closed() {
     let node = HttpFixture::new();
     let (address, _stop, _serving) = served(&node).await;
-    let since = tokio::time::Instant::now();
+    let since = runtime::time::Instant::now();
     let mut silent = tokio::net::TcpStream::connect(address).await.unwrap();
     assert_eq!(silent.read(&mut [0]).await.unwrap(), 0);
     assert!(since.elapsed() < Duration::from_secs(30), "{:?}", since.elapsed());

@@ -24,7 +24,8 @@ impl Events {
                 self.text = rest;
                 return Some(event);
             }
-            let frame = tokio::time::timeout(Duration::from_secs(10), self.body.frame()).await.expect("no event came");
+            let frame =
+                runtime::time::timeout(Duration::from_secs(10), self.body.frame()).await.expect("no event came");
             let data = frame?.unwrap().into_data().unwrap();
             self.text.push_str(std::str::from_utf8(&data).unwrap());
         }

@@ -37,7 +37,7 @@ impl RawClient {
     async fn exchange(&mut self, bytes: &[u8]) -> ServerMessage {
         self.stream.write_all(bytes).await.unwrap();
         while !self.frames.has_frame() {
-            let read = tokio::time::timeout(Duration::from_secs(20), self.stream.read_buf(self.frames.space())).await;
+            let read = runtime::time::timeout(Duration::from_secs(20), self.stream.read_buf(self.frames.space())).await;
             assert_ne!(read.unwrap().unwrap(), 0);
         }
         self.frames.next_message().unwrap().unwrap()
@@ -62,7 +62,7 @@ async fn a_frame_that_arrives_slowly_is_acknowledged() {
     let (mut client, frame) = (RawClient::connect(&FakeLog::alone()), frame([put(1, 10_000)]));
     assert_eq!(client.exchange(&self::frame([])).await, ServerMessage::Alive);
     for part in [&frame[..4000], &frame[4000..8000]] {
-        tokio::time::sleep(Duration::from_millis(3)).await;
+        runtime::time::sleep(Duration::from_millis(3)).await;
         assert_eq!(client.exchange(part).await, ServerMessage::Receiving);
     }
     assert!(matches!(client.exchange(&frame[8000..]).await, ServerMessage::Responses(_)));
@@ -108,7 +108,7 @@ async fn a_client_that_reads_nothing_for_ten_seconds_is_disconnected() {
         client.stream.write_all(&frame([get(1, "k", kv_api::protocol::Consistency::Stale)])).await.unwrap();
         client.stream.read_exact(&mut part).await.unwrap();
         for _ in 0..2 {
-            tokio::time::sleep(Duration::from_secs(pause_s)).await;
+            runtime::time::sleep(Duration::from_secs(pause_s)).await;
             // The buffer was filled before the pause.
             let _ = client.stream.read_exact(&mut part).await;
         }

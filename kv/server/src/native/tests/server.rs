@@ -232,7 +232,7 @@ async fn a_transaction_larger_than_a_frame_can_be_watched() {
     client.txn(txn.fold(Txn::new(), |txn, key| txn.then(Operation::append(key, "")))).await.unwrap();
     let mut revisions = Vec::new();
     for _ in 0..20 {
-        let change = tokio::time::timeout(PATIENCE, watch.next()).await.unwrap().unwrap().unwrap();
+        let change = runtime::time::timeout(PATIENCE, watch.next()).await.unwrap().unwrap().unwrap();
         assert_eq!(change.item.unwrap().value.0.len(), 1 << 20);
         revisions.push(change.revision);
     }
@@ -254,7 +254,7 @@ async fn a_stale_get_does_not_wait_behind_read_barriers() {
             tokio::task::yield_now().await;
         }
     }
-    let stale = tokio::time::timeout(PATIENCE, client.get_as("k", Consistency::Stale)).await;
+    let stale = runtime::time::timeout(PATIENCE, client.get_as("k", Consistency::Stale)).await;
     assert_eq!(stale.unwrap().unwrap().unwrap().value.0, "v");
 }
 
@@ -264,7 +264,7 @@ async fn a_certificate_that_belongs_to_no_user_loses_its_connection_and_gets_no_
     let client = served.client(PATIENCE).await;
     let mut watch = client.watch("k", None).await.unwrap();
     served.log.change_users(&kv_machine::AuthChange::SetEnabled(true));
-    let ended = tokio::time::timeout(PATIENCE, watch.next()).await.unwrap().unwrap();
+    let ended = runtime::time::timeout(PATIENCE, watch.next()).await.unwrap().unwrap();
     assert!(matches!(ended, Err(ClientError::Denied { .. })));
     assert!(matches!(client.get("k").await, Err(ClientError::Denied { .. })));
     let again = Client::builder().endpoints([served.listener.local_addr().to_string()]).request_timeout(PATIENCE);

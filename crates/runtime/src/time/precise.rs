@@ -5,27 +5,33 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until};
+use super::{Instant, Sleep, sleep_until};
+use crate::environment;
 
 /// A timer with a resolution of microseconds on Linux. Only one task may wait on it at a time.
-pub struct Timer {
+pub struct PreciseTimer {
     #[cfg(target_os = "linux")]
     timer: Option<kernel::TimerFd>,
 }
 
-impl Timer {
+impl PreciseTimer {
     /// Creates a timer. Must be called within a tokio runtime.
-    pub fn in_runtime() -> Timer {
-        Timer {
+    pub fn in_runtime() -> PreciseTimer {
+        PreciseTimer {
             #[cfg(target_os = "linux")]
-            timer: kernel::TimerFd::new()
-                .inspect_err(|error| tracing::warn!(%error, "no timerfd; delays are only precise to 1 to 2 ms"))
-                .ok(),
+            timer: environment::current().is_none().then(kernel::TimerFd::new).and_then(|created| {
+                created
+                    .inspect_err(|error| tracing::warn!(%error, "no timerfd; delays are only precise to 1 to 2 ms"))
+                    .ok()
+            }),
         }
     }
 
     /// Waits until `at`, and returns immediately if that time has passed. This method is cancel-safe.
     pub async fn wait_until(&self, at: Instant) {
+        if environment::current().is_some() {
+            return Sleep::in_virtual_time(at, at).await;
+        }
         let left = at.saturating_duration_since(Instant::now());
         if left > Duration::ZERO && !self.wait(left).await {
             sleep_until(at).await;
@@ -89,7 +95,7 @@ mod tests {
 
     #[tokio::test]
     async fn it_never_expires_early_even_after_a_cancelled_wait() {
-        let timer = Timer::in_runtime();
+        let timer = PreciseTimer::in_runtime();
         for cancelled_us in [0, 50, 5_000] {
             tokio::select! {
                 biased;
