@@ -220,6 +220,18 @@ pub enum Input<M> {
         /// The engine for the next era.
         to: EngineName,
     },
+    /// The callers of these proposals have given up. The engine must not send or propose the commands again. A copy that a
+    /// log or the network already holds may still be committed.
+    ///
+    /// A Paxos leader in a partition holds such a copy in a slot that the others have not used, and the next election would
+    /// recover it, however late. So the engine commits a fence, which is an empty [hedged](crate::Payload::Hedged) command.
+    /// Its serial makes the [`DuplicateFilter`] refuse the copies behind it.
+    Abandon {
+        /// The ids of the proposals, in ascending order. Some of them may be finished or unknown.
+        ids: Vec<RequestId>,
+        /// A new id for the fence. No caller waits for it.
+        fence: RequestId,
+    },
     /// Start an election at this node even if there is a leader. Leases are still honoured.
     Campaign,
     /// This write, and every write before it, is durable.
@@ -270,6 +282,7 @@ impl<M> Input<M> {
             Input::ChangeMembership { id, target } => Input::ChangeMembership { id, target },
             Input::TransferLeadership { id, to } => Input::TransferLeadership { id, to },
             Input::SwitchEngine { id, to } => Input::SwitchEngine { id, to },
+            Input::Abandon { ids, fence } => Input::Abandon { ids, fence },
             Input::Campaign => Input::Campaign,
             Input::Persisted { write } => Input::Persisted { write },
             Input::Applied { through } => Input::Applied { through },
@@ -397,8 +410,8 @@ pub enum Rejection {
         /// The leader, if known.
         leader: Option<NodeId>,
     },
-    /// One of the [`Limits`] is reached, or the state machine has too much work ahead of it.
-    #[error("too many requests in flight; retry later")]
+    /// One of the [`Limits`] is reached, or the cluster has too much work ahead of the request.
+    #[error("too many requests in flight; retry in a second")]
     Busy,
     /// The command exceeds [`Limits::command_bytes_max`].
     #[error("the command has {bytes} bytes, over the limit of {limit}; split it")]

@@ -104,6 +104,10 @@ pub trait Protocol: Debug + Send + Sized + 'static {
         Vec::new()
     }
 
+    /// Stops sending and proposing those [undecided commands](Self::undecided_commands) whose ids are in this ascending
+    /// list, and proposes a [fence](crate::Input::Abandon) instead.
+    fn abandon_commands(&mut self, _ids: &[RequestId], _fence: RequestId) {}
+
     /// Returns the mode in which a read is served now if a client asks for `mode`. A result of `None` rejects the read.
     fn read_mode(&self, mode: ReadMode) -> Option<ReadMode> {
         Self::ENGINES[0].reads.contains(&mode).then_some(mode)

@@ -151,8 +151,16 @@ pub type StatusPredicate<'a> = &'a (dyn Fn(&ReplicaStatus) -> bool + Sync);
 #[async_trait]
 pub trait ReplicatedLog: Send + Sync {
     /// Appends a command. Returns the state machine's reply once this node has applied the command. Rejects the command
-    /// as [`Rejection::Busy`] if the state machine would need over half of `timeout` for the commands before it.
+    /// as [`Rejection::Busy`] if the cluster is overloaded, after at most half of `timeout`.
+    ///
+    /// Once `timeout` has passed or the future is dropped, this node does not send or propose the command again.
     async fn propose(&self, command: Bytes, timeout: Duration) -> Result<Applied, RequestError>;
+
+    /// Returns the size in bytes up to which a caller should pack requests into one command. It shrinks under overload,
+    /// when a larger command could not be applied in time.
+    fn batch_bytes_max(&self) -> usize {
+        usize::MAX
+    }
 
     /// Works like [`propose`](Self::propose), but may return as soon as the leader has applied the command, while this
     /// node still lags. Use it for a small, urgent command whose caller does not read this node's state afterwards. By

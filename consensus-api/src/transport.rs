@@ -16,7 +16,7 @@ pub enum Lane {
     Replication,
     /// Forwarded requests.
     Requests,
-    /// Old entries for a node that lags. A commit does not need them, so they wait for the lanes above.
+    /// Old entries for a node that lags. New entries need not wait behind them.
     CatchUp,
     /// Snapshots.
     Bulk,
@@ -25,6 +25,16 @@ pub enum Lane {
 impl Lane {
     /// All lanes, with the most urgent first.
     pub const ALL: [Lane; 5] = [Lane::Control, Lane::Replication, Lane::Requests, Lane::CatchUp, Lane::Bulk];
+
+    /// Returns the lane's priority on a full link. Higher values go first, and equal values take turns. If replication had
+    /// precedence, an overloaded leader would send its followers neither a read index nor a missing entry.
+    pub fn priority(self) -> i32 {
+        match self {
+            Lane::Control => 2,
+            Lane::Replication | Lane::Requests | Lane::CatchUp => 1,
+            Lane::Bulk => 0,
+        }
+    }
 }
 
 /// A received message.

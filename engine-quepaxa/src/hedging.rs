@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The [delay δ](crate::hedging_delay) only saves work: any value is safe and live. Both attempts may succeed, so the commands are
-//! [`Payload::Hedged`]. A command stays here through all changes of leader.
+//! [`Payload::Hedged`]. A command stays here through all changes of leader, until its caller gives up.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -33,6 +33,10 @@ pub(crate) struct Commands {
     // The last slot that this node drives for a command. It is zero once that slot is decided.
     last_hedged: LogIndex,
     pub(crate) hedges_won: Option<HedgesWon>,
+    // The newest fence, which makes the earlier fences needless.
+    fence: Option<RequestId>,
+    // When the node was last isolated, while its proposer waits for the leader to decide a fence.
+    pub(crate) fence_wait: Option<MonoTime>,
 }
 
 /// The times in a row at which hedging has decided commands of this node before the leader. Commands that are decided
@@ -93,11 +97,15 @@ impl Commands {
 
     /// Removes the commands that a snapshot with this filter has decided. The leader would never propose them again.
     pub(crate) fn remove_decided(&mut self, duplicates: &DuplicateFilter) {
-        let decided = self.list.iter().flatten().filter_map(|command| match command.value.payload {
-            Payload::Hedged { id, serial, .. } if duplicates.refuses(id, serial) => Some(serial.number),
+        self.remove_if(|id, serial| duplicates.refuses(id, serial));
+    }
+
+    fn remove_if(&mut self, is_removed: impl Fn(RequestId, Serial) -> bool) {
+        let removed = self.list.iter().flatten().filter_map(|command| match command.value.payload {
+            Payload::Hedged { id, serial, .. } if is_removed(id, serial) => Some(serial.number),
             _ => None,
         });
-        decided.collect::<Vec<u64>>().into_iter().for_each(|number| drop(self.remove(number)));
+        removed.collect::<Vec<u64>>().into_iter().for_each(|number| drop(self.remove(number)));
     }
 
     /// Gives up all commands. Their outcome stays unknown.
@@ -163,8 +171,42 @@ impl QuePaxaProtocol {
         Ok(())
     }
 
+    /// Replaces the commands whose ids are in this ascending list by a [fence](consensus_api::Input::Abandon).
+    ///
+    /// An isolated node has hedged them, and must not propose other values in those slots. So its proposer waits until
+    /// the leader has decided the fence in a lower slot.
+    pub(crate) fn replace_by_fence(&mut self, ids: &[RequestId], fence: RequestId) {
+        let is_abandoned = |id: &RequestId| ids.binary_search(id).is_ok();
+        if !self.commands.ids().iter().any(is_abandoned) {
+            return;
+        }
+        let earlier = self.commands.fence.replace(fence);
+        self.commands.remove_if(|id, _| is_abandoned(&id) || earlier == Some(id));
+        let after = self.log.decided_through();
+        self.commands.push(fence, Data::default(), self.log_time, after, self.now);
+        if !self.is_connected() {
+            self.commands.fence_wait = Some(self.now);
+        }
+    }
+
+    /// Ends the wait for a fence once that is decided, or after an election timeout in which the node was connected. Progress
+    /// must not depend on a leader.
+    pub(crate) fn update_fence_wait(&mut self) {
+        let Some(isolated_at) = self.commands.fence_wait else { return };
+        if !self.is_connected() {
+            self.commands.fence_wait = Some(self.now);
+        } else if self.now.since(isolated_at) >= self.config.timing.election_timeout
+            || !self.commands.ids().into_iter().any(|id| self.commands.fence == Some(id))
+        {
+            self.commands.fence_wait = None;
+        }
+    }
+
     /// Gives the unsent commands to the leader, if there is one.
     pub(crate) fn send_commands(&mut self) {
+        if self.commands.fence_wait.is_some() && self.leader.is_none() && self.route_to_leader().is_none() {
+            return;
+        }
         let values = self.commands.take_unsent(self.now);
         if let Some(leader) = &mut self.leader {
             values.into_iter().for_each(|value| leader.enqueue(value));
@@ -198,7 +240,11 @@ impl QuePaxaProtocol {
     }
 
     pub(crate) fn hedge_deadline(&self) -> MonoTime {
-        if self.leader.is_some() || self.commands.is_empty() || !self.can_propose() {
+        if self.leader.is_some()
+            || self.commands.is_empty()
+            || !self.can_propose()
+            || self.commands.fence_wait.is_some()
+        {
             return MonoTime::NEVER;
         }
         self.commands.waiting_since().map_or(MonoTime::NEVER, |since| since + self.patience())

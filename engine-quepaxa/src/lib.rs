@@ -301,6 +301,10 @@ impl Protocol for QuePaxaProtocol {
         self.begin_transfer(to)
     }
 
+    fn abandon_commands(&mut self, ids: &[RequestId], fence: RequestId) {
+        self.replace_by_fence(ids, fence);
+    }
+
     fn undecided_commands(&self) -> Vec<RequestId> {
         self.commands.ids()
     }
@@ -372,6 +376,7 @@ impl QuePaxaProtocol {
 
     /// Proposes everything that is due. A response of this node's own recorder may decide a slot and make more due.
     fn propose_all(&mut self) {
+        self.update_fence_wait();
         loop {
             self.send_commands();
             self.check_hedge_timer();

@@ -141,6 +141,10 @@ impl<V: Variation> Protocol for Varied<V> {
         self.base.transfer_leadership(to)
     }
 
+    fn abandon_commands(&mut self, ids: &[RequestId], fence: RequestId) {
+        self.base.abandon_commands(ids, fence);
+    }
+
     fn undecided_commands(&self) -> Vec<RequestId> {
         self.base.undecided_commands()
     }

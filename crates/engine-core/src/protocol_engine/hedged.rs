@@ -4,7 +4,7 @@
 //! [appends at any node](consensus_api::EngineInfo::appends_at_any_node) proposes it in several slots. This module
 //! replaces every copy but the first by a no-op before the state machine sees it ([`consensus_api::DuplicateFilter`]).
 //!
-//! A command is kept until it is committed, so only the end of an era can lose it. A command that is not among the
+//! A command is kept until it is committed or abandoned, so only the end of an era can lose it. A command that is not among the
 //! era's entries is then rejected, and its client need not wait for a timeout.
 
 use std::collections::BTreeMap;
@@ -69,6 +69,13 @@ impl<P: Protocol> ProtocolEngine<P> {
     /// Stops sending the kept commands, because their era has ended. The next era's filter would not know their copies.
     pub(super) fn end_kept_commands(&mut self, era: Era) {
         self.hedged.pending.extend(self.kept.take_all().into_iter().map(|id| (id, era)));
+    }
+
+    /// Gives up commands. Otherwise a node that returns from a long partition would overwrite newer data with them.
+    pub(super) fn on_abandon(&mut self, ids: &[RequestId], fence: RequestId) {
+        self.kept.abandon(ids, fence, self.apply_queue.committed());
+        self.protocol.abandon_commands(ids, fence);
+        ids.iter().for_each(|id| _ = self.hedged.pending.remove(id));
     }
 
     pub(super) fn append_hedged(&mut self, id: RequestId, data: Data) -> Result<(), Rejection> {

@@ -1,4 +1,5 @@
-//! The commands of this process in a leader-based protocol, from the proposal until a copy is committed.
+//! The commands of this process in a leader-based protocol, from the proposal until a copy is committed or the
+//! caller gives up.
 //!
 //! ```text
 //!   Unsent ──▶ Sent ──no entry yet──▶ Asked ──it is committed────▶ Appended
@@ -36,6 +37,8 @@ pub(super) struct KeptCommands {
     unsent_from: u64,
     // When the node last looked for late commands.
     checked_at: MonoTime,
+    // The newest fence, which makes the earlier fences needless.
+    fence: Option<RequestId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -122,6 +125,17 @@ impl KeptCommands {
     /// Removes the commands that may have taken effect in a snapshot with this filter. Their outcome stays unknown.
     pub(super) fn on_snapshot(&mut self, duplicates: &DuplicateFilter) {
         self.remove_if(|number, it| duplicates.refuses(it.id, Serial { number, pending_from: 0, after: it.after }));
+    }
+
+    /// Replaces the commands whose ids are in this ascending list by a [fence](consensus_api::Input::Abandon). Their outcome stays unknown.
+    pub(super) fn abandon(&mut self, ids: &[RequestId], fence: RequestId, committed: LogIndex) {
+        let is_abandoned = |id: &RequestId| ids.binary_search(id).is_ok();
+        if !self.list.iter().flatten().any(|command| is_abandoned(&command.id)) {
+            return;
+        }
+        let earlier = self.fence.replace(fence);
+        self.remove_if(|_, command| is_abandoned(&command.id) || earlier == Some(command.id));
+        self.push(fence, Data::default(), self.next_serial(committed), State::Unsent);
     }
 
     /// Removes all commands, and returns their ids.

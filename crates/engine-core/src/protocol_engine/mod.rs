@@ -162,6 +162,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
             Input::Message { from, message: EngineMessage::Forwarded(forwarded) } => self.on_forwarded(from, forwarded),
             Input::Message { from, message: EngineMessage::Probe(probe) } => self.on_probe(from, probe),
             Input::Propose { id, data } => self.on_propose(id, data),
+            Input::Abandon { ids, fence } => self.on_abandon(&ids, fence),
             Input::Read { id, mode } => self.on_read(id, mode),
             Input::SetTickInterval { every } => self.ticker.set_interval(every),
             Input::ChangeMembership { id, target } => {

@@ -173,6 +173,10 @@ impl<A: Protocol, B: Protocol, C: Protocol> Protocol for Switchable<A, B, C> {
         dispatch!(&mut self.running, it => it.transfer_leadership(to))
     }
 
+    fn abandon_commands(&mut self, ids: &[RequestId], fence: RequestId) {
+        dispatch!(&mut self.running, it => it.abandon_commands(ids, fence));
+    }
+
     fn undecided_commands(&self) -> Vec<RequestId> {
         dispatch!(&self.running, it => it.undecided_commands())
     }
