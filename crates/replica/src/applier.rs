@@ -17,7 +17,6 @@ use parking_lot::Mutex;
 use runtime::time::Instant;
 use runtime::worker::{Receiver, Sender, SyncSender};
 
-use crate::backpressure::{Backpressure, RecentBatches};
 use crate::clock;
 use crate::completions::{Completion, Completions};
 use crate::consistency_check::{AppliedHash, batch_max};
@@ -120,8 +119,6 @@ pub(crate) struct Applier {
     pub(crate) membership: Arc<Mutex<Option<AppliedMembership>>>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) watchdog: Arc<Watchdog>,
-    pub(crate) backpressure: Arc<Backpressure>,
-    pub(crate) batches: RecentBatches,
     /// The number of snapshots installed.
     pub(crate) epoch: u64,
     /// The last value reported to the engine.
@@ -225,14 +222,9 @@ impl Applier {
         let entries = &entries[..entries.len().min(batch_max(entries[0].index))];
         let began = Instant::now();
         let replies = self.machine.apply(entries)?;
-        let took = began.elapsed();
-        self.counters.apply_durations.lock().record(took);
+        self.counters.apply_durations.lock().record(began.elapsed());
         let count = replies.len();
         assert!(count > 0 && count <= entries.len(), "{count} replies for {} entries", entries.len());
-        let commands = entries[..count].iter().map(|entry| u32::from(entry.payload.request_id().is_some())).sum();
-        if commands > 0 {
-            self.backpressure.set_cost(self.batches.add(took, commands));
-        }
         Ok(replies)
     }
 

@@ -26,8 +26,8 @@ use parking_lot::Mutex;
 use runtime::worker;
 use tokio::sync::{Notify, mpsc, watch};
 
+use crate::admission::AdmissionControl;
 use crate::applier::{self, Applier, ApplierJob};
-use crate::backpressure::Backpressure;
 use crate::clock;
 use crate::completions::{Completion, SnapshotReply};
 use crate::consistency_check::{AppliedHash, ConsistencyCheck, SEND_INTERVAL};
@@ -48,8 +48,8 @@ use crate::writer::LogChange;
 
 /// A request of the [`Replica`](crate::Replica) handle.
 pub(crate) enum Request {
-    Propose { id: RequestId, data: bytes::Bytes },
-    ProposeWithEarlyReply { id: RequestId, data: bytes::Bytes },
+    Propose { id: RequestId, data: bytes::Bytes, deadline: MonoTime },
+    ProposeWithEarlyReply { id: RequestId, data: bytes::Bytes, deadline: MonoTime },
     Read { id: RequestId, mode: ReadMode },
     ChangeMembership { id: RequestId, target: Arc<Membership> },
     TransferLeadership { id: RequestId, to: Option<NodeId> },
@@ -141,7 +141,7 @@ pub(crate) struct SharedStatus {
     pub(crate) counters: Arc<Counters>,
     pub(crate) watchdog: Arc<Watchdog>,
     pub(crate) wanted_replies: Arc<WantedReplies>,
-    pub(crate) backpressure: Arc<Backpressure>,
+    pub(crate) admission: Arc<AdmissionControl>,
     pub(crate) versions: Arc<Versions>,
 }
 
@@ -155,7 +155,7 @@ impl SharedStatus {
     pub(crate) fn new(status: StatusSnapshot, role: RoleChange) -> SharedStatus {
         let (status, role) = (watch::Sender::new(status), watch::Sender::new(role));
         let (status, role) = (Arc::new(status), Arc::new(role));
-        let (applied_membership, counters, watchdog, wanted_replies, backpressure, versions) = Default::default();
+        let (applied_membership, counters, watchdog, wanted_replies, admission, versions) = Default::default();
         SharedStatus {
             status,
             role,
@@ -164,7 +164,7 @@ impl SharedStatus {
             counters,
             watchdog,
             wanted_replies,
-            backpressure,
+            admission,
             versions,
         }
     }
@@ -228,8 +228,13 @@ impl<E: Engine> Driver<E> {
 
     /// Steps the engine through the inputs, and dispatches the effects.
     async fn step(&mut self, now: MonoTime, batch: Vec<Input<E::Message>>) -> Result<(), FatalError> {
+        let abandoned = self.pending.take_abandoned(now);
+        if !abandoned.is_empty() {
+            self.core.step(now, Input::Abandon { ids: abandoned.clone(), fence: self.pending.next_id() });
+        }
         for input in batch {
             match &input {
+                Input::Propose { id, .. } if abandoned.binary_search(id).is_ok() => continue,
                 Input::Persisted { write } => self.backlog.persisted(*write),
                 Input::Propose { id, .. } if self.backlog.bytes > BACKLOG_BYTES_MAX => {
                     self.pending.respond([(*id, Response::Rejected(Rejection::Busy))]);
@@ -432,8 +437,13 @@ impl<E: Engine> Driver<E> {
     /// Converts a client's request to an input, if the engine needs one.
     fn on_request(&mut self, request: Request) -> Option<Input<E::Message>> {
         Some(match request {
-            Request::Propose { id, data } => Input::Propose { id, data: consensus_api::Data(data) },
-            Request::ProposeWithEarlyReply { id, data } => {
+            Request::Propose { id, deadline, .. } | Request::ProposeWithEarlyReply { id, deadline, .. }
+                if !self.pending.begin_proposal(id, deadline) =>
+            {
+                return None;
+            }
+            Request::Propose { id, data, .. } => Input::Propose { id, data: consensus_api::Data(data) },
+            Request::ProposeWithEarlyReply { id, data, .. } => {
                 let leader = self.shared.role.borrow().leader;
                 if let Some(leader) = leader.filter(|leader| *leader != self.node) {
                     EarlyReplyMessage::Wanted(id).send(&*self.transport, leader);

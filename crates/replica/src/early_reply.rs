@@ -6,8 +6,8 @@
 //! ```
 //!
 //! All replicas give the same reply, so the first reply to arrive counts. If a message is lost or the leader changes,
-//! the follower waits for its own state machine as usual. The messages use the control lane, because the entries that
-//! the follower lacks have priority over the other lanes.
+//! the follower waits for its own state machine as usual. The messages use the control lane, because the other lanes
+//! share the link with the entries that the follower lacks.
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -2,14 +2,8 @@
 
 use std::fmt;
 
-use consensus_api::{
-    Engine, EngineConfig, EngineError, EngineName, EngineSet, LogId, LogStore, Membership, MonoTime, Recovered,
-    StateMachine,
-};
+use consensus_api::{Engine, EngineName, EngineSet};
 
-use crate::core::Core;
-use crate::erased::{self, ErasedEngine};
-use crate::recovery::read_stores;
 use crate::{Parts, Replica, ReplicaConfig, ReplicaError};
 
 /// Describes an [`Engine`], and starts replicas with it. All nodes of a cluster must use the same engine.
@@ -17,13 +11,12 @@ use crate::{Parts, Replica, ReplicaConfig, ReplicaError};
 pub struct EngineFactory {
     engines: EngineSet,
     start: fn(ReplicaConfig, Parts) -> Result<Replica, ReplicaError>,
-    recover: fn(EngineConfig, Recovered, MonoTime) -> Result<ErasedEngine, EngineError>,
 }
 
 impl EngineFactory {
     /// Returns the factory of any engine, including an engine from another crate.
     pub const fn of<E: Engine>() -> EngineFactory {
-        EngineFactory { engines: E::ENGINES, start: crate::start::<E>, recover: erased::recover::<E> }
+        EngineFactory { engines: E::ENGINES, start: crate::start::<E> }
     }
 
     /// Returns the factory for clusters that are bootstrapped with another of its engines.
@@ -51,23 +44,6 @@ impl EngineFactory {
     pub fn start(&self, mut config: ReplicaConfig, parts: Parts) -> Result<Replica, ReplicaError> {
         config.engine.first_engine = Some(self.name());
         (self.start)(config, parts)
-    }
-
-    /// Works like [`recover`](crate::recover), for a simulator that chooses its engine at run time.
-    #[doc(hidden)]
-    pub fn recover(
-        &self,
-        mut config: EngineConfig,
-        founders: Membership,
-        log: &dyn LogStore,
-        machine: &dyn StateMachine,
-        installed: Option<LogId>,
-        now: MonoTime,
-    ) -> Result<Core<ErasedEngine>, ReplicaError> {
-        config.first_engine = Some(self.name());
-        let (recovered, _) = read_stores(&config, self.engines, founders, log, machine, installed)?;
-        let applied = recovered.applied.index;
-        Ok(Core::new((self.recover)(config, recovered, now)?, applied))
     }
 }
 

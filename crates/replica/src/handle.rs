@@ -23,7 +23,7 @@ use consensus_api::{
 use runtime::time::{Instant, timeout_at};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::backpressure::Admitted;
+use crate::admission::{Admitted, Ending};
 use crate::clock;
 use crate::counters::ReplicaCounts;
 use crate::digest_worker::DigestReply;
@@ -199,22 +199,21 @@ impl Replica {
         }
     }
 
-    /// Admits a proposal if the state machine can apply the work ahead of it within `budget`. While the cost of a command
-    /// is only assumed, a proposal waits for the first measurement instead, and is never rejected as busy.
-    async fn admit(&self, budget: Duration) -> Result<Option<Admitted<'_>>, Rejection> {
-        let (backpressure, mut waited) = (&self.shared.backpressure, Duration::ZERO);
-        loop {
-            if let Some(lag) = self.lag_of_state_machine(budget) {
-                return Err(lag);
-            }
-            let members = self.shared.status.borrow().engine.membership.members.len();
-            match backpressure.admit(self.unapplied_entries(), members, budget) {
-                None if backpressure.is_measured() => return Err(Rejection::Busy),
-                None if waited < budget && self.pending.stopped().is_none() => runtime::time::sleep(RETRY_PAUSE).await,
-                admitted => return Ok(admitted),
-            }
-            waited += RETRY_PAUSE;
+    /// Waits until a proposal may start. A rejection names the cause if another node could serve the proposal.
+    async fn admit(&self, bytes: usize, now: Instant, timeout: Duration) -> Result<Admitted<'_>, Rejection> {
+        if let Some(lag) = self.lag_of_state_machine(timeout / 2) {
+            return Err(lag);
         }
+        let applied_before = self.shared.status.borrow().applied_index;
+        self.shared.admission.admit(bytes, now, now + timeout).await.ok_or_else(|| {
+            let (StatusSnapshot { engine, applied_index, .. }, waited) = (self.shared.read(), now.elapsed());
+            if applied_index > applied_before || waited < self.attempt_timeout {
+                return Rejection::Busy;
+            }
+            let stalled =
+                engine.leader.map_or(Rejection::NoLeader, |_| Rejection::NoQuorum { waited_ms: millis(waited) });
+            self.lag_of_state_machine(Duration::ZERO).unwrap_or(stalled)
+        })
     }
 
     fn unapplied_entries(&self) -> u64 {
@@ -284,19 +283,31 @@ pub(crate) fn millis(duration: Duration) -> u64 {
 #[async_trait]
 impl ReplicatedLog for Replica {
     async fn propose(&self, command: Bytes, timeout: Duration) -> Result<Applied, RequestError> {
-        let since = Instant::now();
-        let _admitted = self.admit(timeout / 2).await?;
-        let timeout = timeout.saturating_sub(since.elapsed());
-        self.request_reply(timeout, OnNewLeader::Wait, |id| Request::Propose { id, data: command.clone() }).await
+        let (since, deadline) = (Instant::now(), clock::now() + timeout);
+        let mut admitted = self.admit(command.len(), since, timeout).await?;
+        let applied_before = self.shared.status.borrow().applied_index;
+        let request = |id| Request::Propose { id, data: command.clone(), deadline };
+        let outcome = self.request_reply(timeout.saturating_sub(since.elapsed()), OnNewLeader::Wait, request).await;
+        admitted.ending = match &outcome {
+            Ok(applied) => Ending::Applied {
+                entries: applied.index.0.saturating_sub(applied_before.0),
+                members: self.shared.status.borrow().engine.membership.members.len(),
+            },
+            Err(RequestError::Rejected(_)) => Ending::Rejected,
+            Err(_) => Ending::Abandoned,
+        };
+        outcome
+    }
+
+    fn batch_bytes_max(&self) -> usize {
+        self.shared.admission.batch_bytes_max()
     }
 
     async fn propose_with_early_reply(&self, command: Bytes, timeout: Duration) -> Result<Applied, RequestError> {
-        // The engine keeps the command, but only the old leader knows that this node wants its reply.
-        self.request_reply(timeout, OnNewLeader::GiveUp, |id| Request::ProposeWithEarlyReply {
-            id,
-            data: command.clone(),
-        })
-        .await
+        let deadline = clock::now() + timeout;
+        let request = |id| Request::ProposeWithEarlyReply { id, data: command.clone(), deadline };
+        // Only the old leader knows that this node wants its reply.
+        self.request_reply(timeout, OnNewLeader::GiveUp, request).await
     }
 
     async fn read_barrier(&self, mode: ReadMode, timeout: Duration) -> Result<LogIndex, RequestError> {

@@ -48,8 +48,8 @@
 #![warn(missing_docs)]
 #![warn(clippy::disallowed_methods, clippy::disallowed_macros)]
 
+mod admission;
 mod applier;
-mod backpressure;
 pub mod clock;
 mod completions;
 mod consistency_check;
@@ -60,7 +60,6 @@ mod counters;
 mod digest_worker;
 mod driver;
 mod early_reply;
-mod erased;
 mod error;
 mod factory;
 mod handle;
@@ -128,8 +127,6 @@ pub use snapshots::{NoSnapshots, NoSnapshotsError, SnapshotSettings};
 pub use watchdog::ITERATIONS;
 
 // The simulator runs these parts of the driver in virtual time.
-#[doc(hidden)]
-pub use erased::ErasedEngine;
 #[doc(hidden)]
 pub use recovery::recover;
 #[doc(hidden)]
@@ -292,8 +289,6 @@ fn start_threads(
         membership: shared.applied_membership.clone(),
         counters: shared.counters.clone(),
         watchdog: shared.watchdog.clone(),
-        backpressure: shared.backpressure.clone(),
-        batches: Default::default(),
         epoch: 0,
         tick_interval: None,
         failure: None,

@@ -1,9 +1,9 @@
 //! Tracks this node's pending client requests.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use consensus_api::{Applied, LogIndex, NodeId, Rejection, RequestId};
+use consensus_api::{Applied, LogIndex, MonoTime, NodeId, Rejection, RequestId};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -38,8 +38,33 @@ pub(crate) struct Pending {
 
 #[derive(Default)]
 struct State {
-    waiting: HashMap<u64, (Awaits, oneshot::Sender<Response>)>,
+    waiting: BTreeMap<u64, Waiter>,
+    /// The deadlines of the waiting proposals that the engine has.
+    deadlines: BTreeSet<(MonoTime, u64)>,
+    /// The proposals that the engine has, and whose callers have left.
+    abandoned: Vec<u64>,
     stopped: Option<String>,
+}
+
+struct Waiter {
+    awaits: Awaits,
+    sender: oneshot::Sender<Response>,
+    /// The deadline of a proposal, once the engine has it.
+    deadline: Option<MonoTime>,
+}
+
+impl State {
+    fn take(&mut self, sequence: u64) -> Option<Waiter> {
+        let waiter = self.waiting.remove(&sequence)?;
+        if let Some(deadline) = waiter.deadline {
+            self.deadlines.remove(&(deadline, sequence));
+        }
+        Some(waiter)
+    }
+
+    fn abandon(&mut self, sequence: u64) -> Option<Waiter> {
+        self.take(sequence).inspect(|waiter| self.abandoned.extend(waiter.deadline.map(|_| sequence)))
+    }
 }
 
 impl Pending {
@@ -58,9 +83,13 @@ impl Pending {
         if state.waiting.len() >= self.requests_max {
             return Err(Response::Rejected(Rejection::Busy));
         }
-        let sequence = self.next.fetch_add(1, Ordering::Relaxed);
-        state.waiting.insert(sequence, (awaits, sender));
-        Ok((RequestId { origin: self.node, boot: self.boot, sequence }, receiver))
+        let id = self.next_id();
+        state.waiting.insert(id.sequence, Waiter { awaits, sender, deadline: None });
+        Ok((id, receiver))
+    }
+
+    pub(crate) fn next_id(&self) -> RequestId {
+        RequestId { origin: self.node, boot: self.boot, sequence: self.next.fetch_add(1, Ordering::Relaxed) }
     }
 
     /// Completes requests. Ignores unknown ids, and ids from other processes.
@@ -69,7 +98,7 @@ impl Pending {
         for (id, response) in responses {
             if id.origin == self.node
                 && id.boot == self.boot
-                && let Some((_, sender)) = state.waiting.remove(&id.sequence)
+                && let Some(Waiter { sender, .. }) = state.take(id.sequence)
             {
                 // The client may have given up.
                 let _ = sender.send(response);
@@ -80,7 +109,10 @@ impl Pending {
     /// Reports an unknown outcome to all requests that wait for an entry: a snapshot has replaced entries that this
     /// node will never apply individually.
     pub(crate) fn fail_pending_entries(&self) {
-        for (_, (_, sender)) in self.state.lock().waiting.extract_if(|_, (awaits, _)| *awaits == Awaits::Entry) {
+        let mut state = self.state.lock();
+        let of_entries = state.waiting.iter().filter(|(_, waiter)| waiter.awaits == Awaits::Entry);
+        let sequences: Vec<u64> = of_entries.map(|(sequence, _)| *sequence).collect();
+        for Waiter { sender, .. } in sequences.into_iter().filter_map(|sequence| state.abandon(sequence)) {
             // The client may have given up.
             let _ = sender.send(Response::Unknown);
         }
@@ -91,14 +123,34 @@ impl Pending {
     }
 
     pub(crate) fn remove(&self, id: RequestId) {
-        self.state.lock().waiting.remove(&id.sequence);
+        self.state.lock().abandon(id.sequence);
+    }
+
+    /// Records that the engine gets a proposal. Returns false, and records nothing, if its caller has left.
+    pub(crate) fn begin_proposal(&self, id: RequestId, deadline: MonoTime) -> bool {
+        let mut state = self.state.lock();
+        let Some(waiter) = state.waiting.get_mut(&id.sequence) else { return false };
+        waiter.deadline = Some(deadline);
+        state.deadlines.insert((deadline, id.sequence))
+    }
+
+    /// Returns the proposals whose callers have left or whose deadlines have passed, in ascending order. The deadline counts
+    /// by itself, because after a pause of the process the engine may run before a caller's timer.
+    pub(crate) fn take_abandoned(&self, now: MonoTime) -> Vec<RequestId> {
+        let mut state = self.state.lock();
+        while let Some((_, sequence)) = state.deadlines.first().copied().filter(|(deadline, _)| *deadline <= now) {
+            state.deadlines.pop_first();
+            state.abandoned.push(sequence);
+        }
+        state.abandoned.sort_unstable();
+        state.abandoned.drain(..).map(|sequence| RequestId { origin: self.node, boot: self.boot, sequence }).collect()
     }
 
     /// Fails all current and future requests with `reason`. If called again, it keeps the first reason.
     pub(crate) fn stop(&self, reason: &str) {
         let mut state = self.state.lock();
         let reason = state.stopped.get_or_insert_with(|| reason.to_owned()).clone();
-        for (_, (_, sender)) in state.waiting.drain() {
+        for Waiter { sender, .. } in std::mem::take(&mut state.waiting).into_values() {
             let _ = sender.send(Response::Stopped(reason.clone()));
         }
     }

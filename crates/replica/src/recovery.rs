@@ -54,7 +54,7 @@ pub(crate) fn recover_with_indexes<E: Engine, L: LogStore + ?Sized, S: StateMach
 }
 
 /// Returns what an engine of this set recovers from, and the indexes that the log holds.
-pub(crate) fn read_stores<L: LogStore + ?Sized, S: StateMachine + ?Sized>(
+fn read_stores<L: LogStore + ?Sized, S: StateMachine + ?Sized>(
     config: &EngineConfig,
     engines: EngineSet,
     founders: Membership,

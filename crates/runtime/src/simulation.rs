@@ -148,6 +148,11 @@ impl Process {
         executor().release_threads_of(&self.state);
     }
 
+    /// Multiplies the time that remains of the work in progress, as if the machine changed its speed.
+    pub fn scale_remaining_work(&self, factor: f64) {
+        executor().scale_remaining_work(&self.state, factor);
+    }
+
     /// Returns the time that the main thread has [spent](spend).
     pub fn busy_time(&self) -> Duration {
         executor().busy_time(self.main_thread)

@@ -162,11 +162,11 @@ impl StreamQueue {
 /// Opens the streams of all lanes, and writes the queued messages until the connection ends or the future is dropped.
 pub(crate) async fn write_all(context: &SharedContext, connection: &Connection, lanes: &Arc<Lanes>) {
     let mut writers = JoinSet::new();
-    for (lane, priority) in Lane::ALL.into_iter().zip([4, 3, 2, 1, 0]) {
+    for lane in Lane::ALL {
         for number in 0..lanes.lanes[lane as usize].queues.len() {
             let Ok(stream) = connection.open_uni().await else { return };
             // Fails only for a closed stream.
-            let _ = stream.set_priority(priority);
+            let _ = stream.set_priority(lane.priority());
             let (context, lanes) = (Arc::clone(context), Arc::clone(lanes));
             writers.spawn(async move {
                 let queue = &lanes.lanes[lane as usize].queues[number];

@@ -274,6 +274,14 @@ impl Executor {
         }
     }
 
+    pub(super) fn scale_remaining_work(&self, process: &Rc<ProcessState>, factor: f64) {
+        let now = self.state.borrow().now;
+        for thread in self.state.borrow_mut().threads.iter_mut().filter(|it| Rc::ptr_eq(&it.process, process)) {
+            thread.busy_until = now + thread.busy_until.saturating_sub(now).mul_f64(factor);
+        }
+        self.release_threads_of(process);
+    }
+
     pub(super) fn elapsed(&self) -> Duration {
         let state = self.state.borrow();
         state.now.max(state.threads[state.current].busy_until)

@@ -1,0 +1,181 @@
+//! Admits only as many proposals as the cluster can apply in time, whether links, disks or the state machine limit it.
+//!
+//! ```text
+//!   proposal ──▶ queue ──the window has room──▶ in flight ──▶ applied: its delay corrects the window
+//!                  └── half of its timeout has passed ──▶ rejected, at no cost to the cluster
+//! ```
+//!
+//! Without admission, the backlog of an overloaded cluster grows until every proposal times out, although all of them take
+//! effect. Retries then keep it that way after the cause is gone (Bronson et al., "Metastable Failures in Distributed
+//! Systems", HotOS 2021).
+//!
+//! **The [`window`] follows the delay** of the proposals, and keeps the queues within the cluster short.
+//!
+//! **The queue is FIFO until a caller gives up in it, and then LIFO** (Maurer, "Fail at Scale", ACM Queue, 2015). A standing
+//! FIFO queue would serve only the callers that are about to leave.
+
+#[cfg(test)]
+mod tests;
+mod window;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use runtime::time::{Instant, timeout};
+use tokio::sync::oneshot;
+
+use self::window::{Load, Sample, Window};
+
+/// A proposal is not admitted while the current delay exceeds this share of its remaining time.
+const LATE_SHARE: f64 = 0.75;
+/// The queue stays LIFO for this long after a caller has given up in it.
+const LIFO_TIME: Duration = Duration::from_secs(1);
+/// The most time to spare that an overloaded node demands, beyond the same time in flight.
+const SPARE_TIME_MAX: Duration = Duration::from_millis(500);
+const WAITING_MAX: usize = 65_536;
+/// A window holds this many batches, so that the stages of replication overlap.
+const BATCHES_PER_WINDOW: usize = 4;
+
+#[derive(Clone, Copy)]
+struct Proposal {
+    bytes: usize,
+    timeout: Duration,
+    deadline: Instant,
+}
+
+struct InFlight {
+    proposal: Proposal,
+    since: Instant,
+    /// The load in flight right after the proposal was admitted.
+    load: Load,
+}
+
+/// How a proposal has left the window.
+#[derive(Clone, Copy)]
+pub(crate) enum Ending {
+    /// It was applied as the last of so many `entries` since its admission, in a cluster with so many `members`.
+    Applied { entries: u64, members: usize },
+    /// It was rejected, which says nothing about the delay.
+    Rejected,
+    /// It has timed out, or its caller has left.
+    Abandoned,
+}
+
+/// The window and the queue of one node.
+#[derive(Default)]
+pub(crate) struct AdmissionControl(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    window: Window,
+    in_flight: BTreeMap<u64, InFlight>,
+    in_flight_bytes: usize,
+    waiting: BTreeMap<u64, (Proposal, oneshot::Sender<()>)>,
+    last_number: u64,
+    /// When the last applied proposal was admitted.
+    last_applied_since: Option<Instant>,
+    gave_up_at: Option<Instant>,
+}
+
+/// A proposal's place in the window. Set its ending before you drop it.
+pub(crate) struct Admitted<'a> {
+    admission: &'a AdmissionControl,
+    number: u64,
+    pub(crate) ending: Ending,
+}
+
+impl Drop for Admitted<'_> {
+    fn drop(&mut self) {
+        let (now, mut state) = (Instant::now(), self.admission.0.lock());
+        if let Some(ended) = state.in_flight.remove(&self.number) {
+            state.in_flight_bytes -= ended.proposal.bytes;
+            state.correct_window(&ended, self.ending, now);
+        } else if state.waiting.remove(&self.number).is_some() {
+            state.gave_up_at = Some(now);
+        }
+        state.admit_waiting(now);
+    }
+}
+
+impl AdmissionControl {
+    /// Waits until a proposal of this size may start. Returns `None` if the cluster is overloaded.
+    pub(crate) async fn admit(&self, bytes: usize, now: Instant, deadline: Instant) -> Option<Admitted<'_>> {
+        let (number, turn) = self.0.lock().add(Proposal { bytes, timeout: deadline - now, deadline }, now)?;
+        let mut admitted = Admitted { admission: self, number, ending: Ending::Rejected };
+        if let Some(turn) = turn {
+            timeout((deadline - now) / 2, turn).await.ok()?.ok()?;
+        }
+        admitted.ending = Ending::Abandoned;
+        Some(admitted)
+    }
+
+    /// See [`ReplicatedLog::batch_bytes_max`](consensus_api::ReplicatedLog::batch_bytes_max).
+    pub(crate) fn batch_bytes_max(&self) -> usize {
+        self.0.lock().window.limit.bytes / BATCHES_PER_WINDOW
+    }
+}
+
+impl State {
+    /// Starts or queues a proposal. Returns its number, and the signal for which it must wait.
+    fn add(&mut self, proposal: Proposal, now: Instant) -> Option<(u64, Option<oneshot::Receiver<()>>)> {
+        // Under overload, the window is for the proposals that have time to spare.
+        if self.is_lifo(now) && proposal.timeout < self.window.target().min(SPARE_TIME_MAX) * 2 {
+            return None;
+        }
+        self.last_number += 1;
+        if (self.waiting.is_empty() || self.is_lifo(now)) && self.has_room(proposal, now) {
+            self.start(self.last_number, proposal, now);
+            return Some((self.last_number, None));
+        }
+        if self.waiting.len() >= WAITING_MAX {
+            return None;
+        }
+        let (sender, turn) = oneshot::channel();
+        self.waiting.insert(self.last_number, (proposal, sender));
+        Some((self.last_number, Some(turn)))
+    }
+
+    fn is_lifo(&self, now: Instant) -> bool {
+        self.gave_up_at.is_some_and(|at| now - at < LIFO_TIME)
+    }
+
+    /// A lone proposal always has room, so that the node keeps measuring.
+    fn has_room(&self, proposal: Proposal, now: Instant) -> bool {
+        let Some(oldest) = self.in_flight.values().next() else { return true };
+        let time_left = proposal.deadline - now;
+        let window = self.window.limit;
+        // A proposal that later proposals have overtaken is lost, and does not measure the queue.
+        let delay = now - oldest.since.max(self.last_applied_since.unwrap_or(oldest.since));
+        let fits = self.in_flight.len() < window.proposals && self.in_flight_bytes <= window.bytes;
+        fits && delay <= time_left.mul_f64(LATE_SHARE)
+    }
+
+    fn start(&mut self, number: u64, proposal: Proposal, now: Instant) {
+        self.in_flight_bytes += proposal.bytes;
+        let load = Load { proposals: self.in_flight.len() + 1, bytes: self.in_flight_bytes };
+        self.in_flight.insert(number, InFlight { proposal, since: now, load });
+    }
+
+    fn admit_waiting(&mut self, now: Instant) {
+        loop {
+            let next = if self.is_lifo(now) { self.waiting.last_key_value() } else { self.waiting.first_key_value() };
+            let next = next.filter(|(_, (proposal, _))| self.has_room(*proposal, now)).map(|(number, _)| *number);
+            let Some((number, (proposal, turn))) = next.and_then(|it| self.waiting.remove_entry(&it)) else { return };
+            self.start(number, proposal, now);
+            // If the caller is leaving, its guard frees the place.
+            let _ = turn.send(());
+        }
+    }
+
+    fn correct_window(&mut self, &InFlight { proposal, since, load }: &InFlight, ending: Ending, now: Instant) {
+        match ending {
+            Ending::Applied { entries, members } => {
+                self.last_applied_since = Some(since);
+                self.window.on_applied(Sample { load, entries, delay: now - since }, proposal.timeout, members.max(1));
+            }
+            Ending::Abandoned => self.window.on_abandoned(load, now - since),
+            Ending::Rejected => {}
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! The admission control in front of a server with a capacity of 100 proposals per second.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use futures_util::future::join_all;
+use runtime::simulation::{self, elapsed, spawn_local, wait_until};
+
+use super::*;
+
+const MILLISECOND: Duration = Duration::from_millis(1);
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+struct Server {
+    admission: AdmissionControl,
+    free_at: Cell<Instant>,
+    applied: Cell<u64>,
+    /// The round trip in milliseconds, for the seconds since the start.
+    round_trip_ms: fn(u64) -> u64,
+}
+
+impl Server {
+    /// Returns the second in which the proposal was applied, and how long it was in flight.
+    async fn propose(self: Rc<Self>) -> Option<(u64, Duration)> {
+        let mut admitted = self.admission.admit(100, Instant::now(), Instant::now() + TIMEOUT).await?;
+        let (since, applied_before) = (Instant::now(), self.applied.get());
+        self.free_at.set(self.free_at.get().max(since) + 10 * MILLISECOND);
+        wait_until(self.free_at.get() + Duration::from_millis((self.round_trip_ms)(elapsed().as_secs()))).await;
+        self.applied.update(|applied| applied + 1);
+        admitted.ending = Ending::Applied { entries: self.applied.get() - applied_before, members: 3 };
+        Some((elapsed().as_secs(), since.elapsed()))
+    }
+}
+
+/// Offers proposals for 40 s, whose callers leave after `patience`. Returns those that have succeeded.
+fn offer(rate_per_s: u32, round_trip_ms: fn(u64) -> u64, patience: Duration) -> Vec<(u64, Duration)> {
+    simulation::run(1, async {
+        let (start, mut callers) = (Instant::now(), Vec::new());
+        let server = Rc::new(Server {
+            admission: AdmissionControl::default(),
+            free_at: start.into(),
+            applied: 0.into(),
+            round_trip_ms,
+        });
+        for number in 0..40 * rate_per_s {
+            wait_until(start + Duration::from_secs(number.into()) / rate_per_s).await;
+            callers.push(spawn_local(timeout(patience, server.clone().propose())));
+        }
+        join_all(callers).await.into_iter().flatten().flatten().flatten().collect()
+    })
+}
+
+#[test]
+fn an_overloaded_server_stays_busy_and_has_a_short_queue_even_if_callers_leave_early() {
+    for (rate_per_s, patience_ms) in [(150, 5000), (300, 5000), (1000, 5000), (300, 500), (300, 2000)] {
+        let mut served = offer(rate_per_s, |_| 1, patience_ms * MILLISECOND);
+        served.retain(|(second, _)| (20..40).contains(second));
+        assert!(served.len() >= 1950, "{} at {rate_per_s} per second and {patience_ms} ms", served.len());
+        assert!(served.iter().all(|(_, delay)| *delay < 250 * MILLISECOND));
+    }
+}
+
+#[test]
+fn a_long_round_trip_is_no_overload_whether_it_comes_suddenly_or_gradually() {
+    let courses: [fn(u64) -> u64; 4] =
+        [|_| 1200, |second| second.min(1) * 1200, |second| second.min(1) * 300, |second| second * 25];
+    for (number, round_trip_ms) in courses.into_iter().enumerate() {
+        assert_eq!(offer(60, round_trip_ms, TIMEOUT).len(), 2400, "course {number}");
+    }
+}

@@ -1,0 +1,109 @@
+//! Derives how much load a node may have in flight from the delay of its proposals. This module reads no clock.
+//!
+//! The rule is that of FAST TCP (Wei et al., IEEE/ACM Transactions on Networking, 2006). If a proposal took the time `d`
+//! with the load `n` in flight, then the load `n × target / d` would take the target time. The target allows a short queue
+//! on top of the *base delay*, which a proposal needs in an idle cluster.
+
+use std::time::Duration;
+
+/// The queueing delay that the target allows. It is well below the default election timeout, because heartbeats share the
+/// queues of the network with the entries, and a leader whose sync takes too long counts as failed.
+const QUEUE_DELAY: Duration = Duration::from_millis(150);
+/// A proposal may wait for the sync in progress, and then for its own sync.
+const BASE_DELAYS: u32 = 2;
+/// After this many light samples in a row, the node is not overloaded.
+const LIGHT_SAMPLES_MIN: u32 = 16;
+const INITIAL: Load = Load { proposals: 64, bytes: 256 << 10 };
+
+/// An amount of work. Either dimension can be the bottleneck.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Load {
+    pub(super) proposals: usize,
+    pub(super) bytes: usize,
+}
+
+impl Load {
+    /// Rounds away from the current load, so that even a small window moves.
+    fn times(self, factor: f64) -> Load {
+        let round = if factor >= 1.0 { f64::ceil } else { f64::floor };
+        // The casts saturate.
+        let scale = |amount: usize| round(amount as f64 * factor) as usize;
+        Load { proposals: scale(self.proposals), bytes: scale(self.bytes) }
+    }
+
+    fn combine(self, other: Load, pick: fn(usize, usize) -> usize) -> Load {
+        Load { proposals: pick(self.proposals, other.proposals), bytes: pick(self.bytes, other.bytes) }
+    }
+}
+
+/// The measurement of one applied proposal.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sample {
+    /// This node's load in flight right after the proposal was admitted.
+    pub(super) load: Load,
+    /// The entries of all nodes that were applied meanwhile, with the proposal's own entry.
+    pub(super) entries: u64,
+    pub(super) delay: Duration,
+}
+
+pub(super) struct Window {
+    pub(super) limit: Load,
+    base_delay: Duration,
+    /// The last sample that has met hardly any queue.
+    unqueued: Option<Sample>,
+    /// The number of samples in a row that have used at most half of the window.
+    light_samples: u32,
+}
+
+impl Default for Window {
+    fn default() -> Window {
+        Window { limit: INITIAL, base_delay: Duration::ZERO, unqueued: None, light_samples: LIGHT_SAMPLES_MIN }
+    }
+}
+
+impl Window {
+    pub(super) fn target(&self) -> Duration {
+        QUEUE_DELAY + BASE_DELAYS * self.base_delay
+    }
+
+    pub(super) fn on_applied(&mut self, sample: Sample, timeout: Duration, members: usize) {
+        self.update_base_delay(sample, members as u64);
+        let target = self.target().min((timeout / 2).max(QUEUE_DELAY));
+        let factor = target.div_duration_f64(sample.delay.max(Duration::from_micros(1)));
+        self.limit = if factor < 1.0 {
+            sample.load.times(factor)
+        } else {
+            // All members may have measured the same free capacity. Each takes its share, or doubles its load.
+            self.limit.combine(sample.load.times((factor / members as f64).max(factor.min(2.0))), usize::max)
+        };
+    }
+
+    /// Handles a proposal that has timed out, or whose caller has left, after `delay`.
+    pub(super) fn on_abandoned(&mut self, load: Load, delay: Duration) {
+        if delay > QUEUE_DELAY {
+            self.limit = self.limit.combine(load.times(0.5), usize::min);
+        }
+    }
+
+    /// A queue grows with the load. So if the delay has doubled at the same load, the base delay has risen, for example
+    /// because the disks have become slow. A smaller window would then only lose throughput.
+    ///
+    /// An overloaded node believes only a minimal load. Each outlier would otherwise double its target, and the longer queue
+    /// would hide the true base delay from then on.
+    fn update_base_delay(&mut self, sample: Sample, members: u64) {
+        let Sample { load, entries, delay } = sample;
+        let is_light = 2 * load.proposals <= self.limit.proposals && 2 * load.bytes <= self.limit.bytes;
+        self.light_samples = if is_light { self.light_samples.saturating_add(1) } else { 0 };
+        let has_doubled = self.unqueued.is_none_or(|before| {
+            2 * entries <= 3 * before.entries && 2 * load.bytes <= 3 * before.load.bytes && delay > 2 * before.delay
+        });
+        // No window can go below one request for each member.
+        let is_minimal = load.proposals == 1 && load.bytes >= self.limit.bytes && entries <= members;
+        let has_risen =
+            (has_doubled && self.light_samples >= LIGHT_SAMPLES_MIN) || (is_minimal && delay > self.target());
+        self.base_delay = if has_risen { delay } else { self.base_delay.min(delay) };
+        if delay <= self.target() / 2 {
+            self.unqueued = Some(sample);
+        }
+    }
+}
