@@ -79,6 +79,10 @@ pub const ACKED_BELOW_HEADER: &str = "quorate-acked-below";
 /// The request header that says how long the client waits, in milliseconds. The node responds within this time, so that
 /// the client learns the outcome before it gives up.
 pub const TIMEOUT_HEADER: &str = "quorate-timeout-ms";
+/// A password ticket: a node's signature that a password is correct. With it, other nodes need not hash the password. A
+/// client sends this header with an empty value to get a ticket, and afterwards sends the ticket beside its password. The
+/// ticket grants nothing without the password.
+pub const TICKET_HEADER: &str = "quorate-ticket";
 /// The response header that names the session that owns an ephemeral key.
 pub const EPHEMERAL_HEADER: &str = "quorate-ephemeral";
 /// The request and response header that holds the request's id in the logs. The node creates an id if the client sends
@@ -86,6 +90,11 @@ pub const EPHEMERAL_HEADER: &str = "quorate-ephemeral";
 pub const REQUEST_ID_HEADER: &str = "x-request-id";
 /// The request header that resumes a watch. Its value is the `id` of the last event that the client received.
 pub const LAST_EVENT_ID_HEADER: &str = "last-event-id";
+/// With this header, a watch begins with a comment line, and gets another after each [`KEEP_ALIVE_INTERVAL`] without events.
+/// Its client can then tell a lost connection from a range that does not change.
+pub const KEEP_ALIVE_HEADER: &str = "quorate-keep-alive";
+/// See [`KEEP_ALIVE_HEADER`].
+pub const KEEP_ALIVE_INTERVAL: std::time::Duration = std::time::Duration::from_millis(500);
 
 /// The consistency of a read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

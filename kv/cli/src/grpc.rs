@@ -24,7 +24,7 @@ const PREFIX_BYTES: usize = 5;
 
 /// The reason why a call failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum GrpcError {
+pub enum GrpcError {
     /// No connection was opened, or the connection had already failed. Nothing was sent.
     #[error("cannot connect: {0}")]
     Connect(#[source] io::Error),
@@ -41,7 +41,7 @@ pub(crate) enum GrpcError {
 }
 
 #[derive(Clone, Copy)]
-pub(crate) enum Method {
+pub enum Method {
     Put,
     Range,
     DeleteRange,
@@ -71,7 +71,7 @@ const PATHS: [&str; 11] = [
 ];
 
 /// A connection to one server, with the headers of each method.
-pub(crate) struct Channel {
+pub struct Channel {
     requests: SendRequest<Bytes>,
     heads: Vec<Request<()>>,
     response_bytes_max: usize,
@@ -79,7 +79,7 @@ pub(crate) struct Channel {
 
 impl Channel {
     /// Opens the kind of connection that takes the fewest system calls to put values of this size.
-    pub(crate) async fn connect(endpoint: &str, value_bytes: u64) -> Result<Channel, GrpcError> {
+    pub async fn connect(endpoint: &str, value_bytes: u64) -> Result<Channel, GrpcError> {
         let address = endpoint.strip_prefix("http://").unwrap_or(endpoint);
         let (heads, stream) = (heads("http", address)?, connect_tcp(address).await?);
         let requests = match value_bytes < COALESCED_BYTES_MAX {
@@ -90,7 +90,7 @@ impl Channel {
     }
 
     /// Opens a connection with TLS. The server's certificate must name the endpoint's host.
-    pub(crate) async fn connect_with_tls(endpoint: &str, tls: &TlsConnector) -> Result<Channel, GrpcError> {
+    pub async fn connect_with_tls(endpoint: &str, tls: &TlsConnector) -> Result<Channel, GrpcError> {
         let address = endpoint.strip_prefix("https://").unwrap_or(endpoint);
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
         let name =
@@ -101,12 +101,12 @@ impl Channel {
     }
 
     /// Makes later calls fail with [`GrpcError::TooLarge`] as soon as a longer message begins.
-    pub(crate) fn limit_responses(&mut self, bytes_max: usize) {
+    pub fn limit_responses(&mut self, bytes_max: usize) {
         self.response_bytes_max = bytes_max;
     }
 
     /// Sends this token of [`Method::Authenticate`] with all later calls.
-    pub(crate) fn set_token(&mut self, token: &str) -> Result<(), GrpcError> {
+    pub fn set_token(&mut self, token: &str) -> Result<(), GrpcError> {
         let token = HeaderValue::from_str(token).map_err(|_| GrpcError::Malformed)?;
         for head in &mut self.heads {
             head.headers_mut().insert("token", token.clone());
@@ -115,11 +115,7 @@ impl Channel {
     }
 
     /// Sends one message, and returns the only message of the response.
-    pub(crate) async fn unary<R: Message + Default>(
-        &self,
-        method: Method,
-        request: &impl Message,
-    ) -> Result<R, GrpcError> {
+    pub async fn unary<R: Message + Default>(&self, method: Method, request: &impl Message) -> Result<R, GrpcError> {
         let mut call = self.start(method, request, true).await?;
         let response = call.message().await?;
         while call.receive().await? {}
@@ -127,7 +123,7 @@ impl Channel {
     }
 
     /// Sends the first message of a call, and waits until the response begins.
-    pub(crate) async fn start(&self, method: Method, request: &impl Message, is_last: bool) -> Result<Call, GrpcError> {
+    pub async fn start(&self, method: Method, request: &impl Message, is_last: bool) -> Result<Call, GrpcError> {
         let closed = |error| GrpcError::Connect(io::Error::other(error));
         let mut sender = self.requests.clone().ready().await.map_err(closed)?;
         let (response, mut requests) =
@@ -150,7 +146,7 @@ fn heads(scheme: &str, address: &str) -> Result<Vec<Request<()>>, GrpcError> {
     PATHS.iter().map(head).collect()
 }
 
-async fn connect_tcp(address: &str) -> Result<TcpStream, GrpcError> {
+pub(crate) async fn connect_tcp(address: &str) -> Result<TcpStream, GrpcError> {
     let mut failure = io::ErrorKind::AddrNotAvailable.into();
     for socket in runtime::net::lookup_host(address).await.map_err(GrpcError::Connect)? {
         match TcpStream::connect(socket).await {
@@ -173,7 +169,7 @@ async fn handshake(
 }
 
 /// A call whose response has begun. Dropping it cancels the call.
-pub(crate) struct Call {
+pub struct Call {
     _requests: SendStream<Bytes>,
     headers: HeaderMap,
     body: RecvStream,
@@ -184,7 +180,7 @@ pub(crate) struct Call {
 
 impl Call {
     /// Returns the next message. Fails if the response ends first.
-    pub(crate) async fn message<R: Message + Default>(&mut self) -> Result<R, GrpcError> {
+    pub async fn message<R: Message + Default>(&mut self) -> Result<R, GrpcError> {
         loop {
             if let Some(bytes) = message_bytes(&self.received).filter(|bytes| *bytes > self.bytes_max) {
                 return Err(GrpcError::TooLarge { bytes, limit: self.bytes_max });

@@ -10,7 +10,9 @@
 pub mod bench;
 pub mod commands;
 mod error;
-mod grpc;
+// The service simulator uses it as a client of etcd's API.
+#[doc(hidden)]
+pub mod grpc;
 pub mod migration;
 pub mod repl;
 pub mod runtime;

@@ -28,7 +28,8 @@ mod tests {
     fn delays_double_up_to_the_maximum_and_lie_in_their_upper_half() {
         let backoff = Backoff { min: Duration::from_millis(20), max: Duration::from_secs(1) };
         for (attempts, longest_ms) in [20, 40, 80, 160, 320, 640, 1000, 1000].into_iter().enumerate() {
-            let (delay, longest) = (backoff.delay(attempts as u32, random()), Duration::from_millis(longest_ms));
+            let (delay, longest) =
+                (backoff.delay(attempts as u32, runtime::random()), Duration::from_millis(longest_ms));
             assert!(delay >= longest / 2 && delay <= longest, "{delay:?} of {longest:?}");
         }
     }

@@ -82,6 +82,7 @@ mod client;
 mod error;
 pub mod http;
 mod resolver;
+mod retry_budget;
 mod staggered;
 mod tls;
 

@@ -12,14 +12,22 @@
 //!
 //! All requests of a client share one connection. Each side batches waiting messages into the next frame, so frames
 //! grow under load and a single request is sent at once. A response carries its request's id, which is unique among the
-//! outstanding requests of the connection. Each watch has a connection of its own, so its data never lies ahead of a
+//! outstanding requests of the connection. Watches have connections of their own, so their data never lies ahead of a
 //! response.
 //!
 //! A node accepts at most [`Welcome::window`] outstanding requests and stops reading beyond that; TCP's flow control
 //! then slows the client down. An oversized or malformed frame closes the connection with a reason.
+//!
+//! If both sides offer [`EXTENDED_ALPN`], the protocol differs in three ways:
+//!
+//! - A connection for watches carries [many watches](shared_watches).
+//! - The node announces [changes of the members](ServerMessage::Members).
+//! - The client's hello and the node's welcome are each followed by an `Option<Secret>` in the format of a hello. It is a
+//!   [password ticket](crate::protocol::TICKET_HEADER).
 
 mod frame;
 pub mod hello;
+pub mod shared_watches;
 
 pub use frame::{FRAME_BYTES_MAX, FrameError, FrameReader, append_frame};
 pub use hello::{ClientHello, HelloError, HelloRejection, Leader, Purpose, ServerHello, Welcome};
@@ -33,6 +41,8 @@ use crate::{Change, Item, KeyRange, Reply, ScanPage};
 
 /// The protocol's name in the TLS handshake.
 pub const ALPN: &[u8] = b"quorate-client/1";
+/// The name of the protocol with its extensions.
+pub const EXTENDED_ALPN: &[u8] = b"quorate-client/2";
 /// The version of hellos and frames.
 pub const PROTOCOL_VERSION: u8 = 6;
 /// The maximum size of a TLS record in bytes. A record can be read only once it is complete, so on a slow link a large
@@ -109,13 +119,15 @@ pub enum ServerMessage {
     Leader(Leader),
     /// The node is running and reads this connection. It says so after a probe, and when it is no longer busy.
     Alive,
-    /// A further part of an incomplete frame has arrived.
+    /// The requests make progress: a further part of a frame has arrived, or the node has applied further entries.
     Receiving,
     /// Until its next [`ServerMessage::Alive`], the node may leave probes unread: the connection has reached a limit, or
     /// is delivering a large frame.
     Busy,
     /// The node closes the connection for this reason. Outstanding writes may have been applied.
     Closed(String),
+    /// The addresses of the members have changed. A node sends this message only with [`EXTENDED_ALPN`].
+    Members(Vec<String>),
 }
 
 /// A response with the id of its request.

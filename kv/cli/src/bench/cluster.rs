@@ -1,5 +1,7 @@
 //! Finds the leader among the endpoints, and decides where the load goes.
 
+use std::time::Duration;
+
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
@@ -31,7 +33,7 @@ impl Cluster {
             endpoints.truncate(1);
         }
         let mut cluster = Cluster { engine: None, leader: None, endpoints, native_addresses: Vec::new() };
-        let leader = match arguments.protocol {
+        let leader = match arguments.protocol() {
             Protocol::Etcd => cluster.ask_etcd_api(arguments).await?,
             Protocol::Native | Protocol::Http => cluster.ask_http_api(arguments).await?,
         };
@@ -90,6 +92,13 @@ impl Cluster {
         }
     }
 
+    /// Returns whether any member accepts a connection at its own address. Behind a forwarded port, none does.
+    pub(super) async fn reaches_a_member(&self, timeout: Duration) -> bool {
+        let attempts: FuturesUnordered<_> =
+            self.native_addresses.iter().map(|it| crate::grpc::connect_tcp(it)).collect();
+        runtime::time::timeout(timeout, attempts.any(async |connected| connected.is_ok())).await.unwrap_or(false)
+    }
+
     /// Returns the endpoints in the order in which a connection tries them. A connection stays at an endpoint as long
     /// as that endpoint responds.
     pub(super) fn endpoints_of(&self, connection: usize, arguments: &BenchArgs) -> Vec<String> {
@@ -104,7 +113,7 @@ impl Cluster {
             _ if arguments.spread => "all endpoints".to_owned(),
             Some(leader) => format!("the leader, {leader}"),
             None if arguments.pin => format!("a follower, {}", self.endpoints[0]),
-            None if arguments.protocol == Protocol::Native => "the leader".to_owned(),
+            None if arguments.protocol() == Protocol::Native => "the leader".to_owned(),
             None => "endpoints without the leader".to_owned(),
         }
     }

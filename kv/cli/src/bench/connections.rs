@@ -36,7 +36,7 @@ impl Connections {
         let count = arguments.connections();
         raise_file_limit(count)?;
         let endpoints = |connection| cluster.endpoints_of(connection, arguments);
-        match arguments.protocol {
+        match arguments.protocol() {
             Protocol::Native => Connections::open_native(arguments, cluster).await,
             Protocol::Http => {
                 // Shared connections are the pool of one client for each target.

@@ -19,6 +19,7 @@
 mod args;
 mod cluster;
 mod connections;
+mod embedded;
 mod etcd;
 mod expected;
 mod history;
@@ -30,7 +31,6 @@ mod report;
 mod stats;
 mod supervised;
 mod timeline;
-mod virtual_load;
 mod worker;
 mod workload;
 
@@ -61,7 +61,7 @@ use worker::{WorkerPool, rng};
 use workload::{Operation, Workload};
 
 pub use args::BenchArgs;
-pub use virtual_load::{Ending, LoadShape, Started, VirtualLoad};
+pub use embedded::EmbeddedLoad;
 
 /// Seeds of random numbers that belong to no worker.
 const VALUES_RNG: u64 = u32::MAX as u64;
@@ -77,65 +77,113 @@ pub fn run(arguments: BenchArgs) -> LocalBoxFuture<'static, Result<(), CliError>
 }
 
 async fn execute(arguments: BenchArgs) -> Result<(), CliError> {
-    arguments.check()?;
-    let cluster = Cluster::discover(&arguments).await?;
-    let keys = Keys::new(arguments.keys(), arguments.distribution());
-    let sampled = match arguments.history {
-        Some(_) => keys.sample(arguments.history_keys.into()),
-        None => BTreeSet::new(),
-    };
-    let create_history = |path| History::create(path, &arguments.key_prefix, sampled.clone(), rand::random());
-    let history = arguments.history.as_deref().map(create_history);
-    let log = arguments.hdr.as_deref().map(OutputFile::create).transpose()?;
-    let mut values_rng = rng(arguments.seed, VALUES_RNG);
-    let pool = WorkerPool {
-        size: arguments.in_flight(),
-        clients: arguments.clients as usize,
-        seed: arguments.seed,
-        connections: Connections::open(&arguments, &cluster).await?,
-        workload: Workload::new(arguments.mix(), keys, arguments.value_bytes, &mut values_rng),
-        key_prefix: arguments.key_prefix.clone(),
-        history: history.transpose()?.map(RefCell::new),
-        expected: arguments.check.then(RefCell::default),
-        retry_for: arguments.connection.timeout,
-        conflicts: Cell::new(0),
-    };
+    let mut generator = Generator::connect(arguments).await?;
     let mut stop = Stop::listen_in_terminal()?;
     let load = tokio::select! {
         biased;
-        load = run_load(&arguments, &pool, &sampled, log) => Some(load?),
         _ = stop.requested() => None,
+        load = async {
+            generator.prepare().await?;
+            generator.run().await
+        } => Some(load?),
     };
-    if !arguments.keep_keys {
-        remove_keys(&pool, &mut stop).await;
+    if !generator.arguments.keep_keys {
+        remove_keys(&generator.pool, &mut stop).await;
     }
-    pool.connections.close().await;
-    let Some(Load { pacer, mut stats, cpu_s }) = load else {
-        return Err(CliError::Failed("interrupted, so there is no report; run it again".to_owned()));
-    };
+    generator.pool.connections.close().await;
+    let load = load.ok_or_else(|| CliError::Failed("interrupted, so there is no report; run it again".to_owned()))?;
+    generator.report(load, |run| run.print()).await?
+}
 
-    stats.finish()?;
-    let recorded = pool.history.map(|history| history.into_inner().finish()).transpose()?;
-    let measured_from = pacer.phases.measured_from;
-    let measured = match arguments.measured() {
-        Measured::For(time) => time,
-        Measured::Count(_) => stats.last_end.saturating_duration_since(measured_from).max(Duration::from_micros(1)),
-    };
-    stats.timeline.finish(measured);
-    let run = Run {
-        arguments: &arguments,
-        engine: cluster.engine.as_deref(),
-        targets: cluster.describe(&arguments),
-        measured_from_unix_us: unix_us(measured_from),
-        seconds: measured.as_secs_f64(),
-        cpu_s,
-        not_started: pacer.missed_starts().await,
-        conflicts: pool.conflicts.get(),
-        history: recorded.map(|operations| (sampled.len(), operations)),
-        wrong_response: pool.expected.and_then(|expected| expected.into_inner().wrong_response),
-        stats,
-    };
-    run.print()
+/// The workers of a load, connected to their cluster.
+struct Generator {
+    arguments: BenchArgs,
+    cluster: Cluster,
+    pool: WorkerPool,
+    /// The keys whose history is recorded.
+    sampled: BTreeSet<u64>,
+    log: Option<OutputFile>,
+}
+
+impl Generator {
+    async fn connect(mut arguments: BenchArgs) -> Result<Generator, CliError> {
+        arguments.check()?;
+        let cluster = Cluster::discover(&arguments).await?;
+        if arguments.protocol.is_none() && !cluster.reaches_a_member(arguments.connection.timeout / 2).await {
+            eprintln!(
+                "kv-service: using HTTP, because the members are unreachable at {}",
+                cluster.native_addresses.join(", ")
+            );
+            arguments.protocol = Some(args::Protocol::Http);
+            arguments.check()?;
+        }
+        let keys = Keys::new(arguments.keys(), arguments.distribution());
+        let sampled = match arguments.history {
+            Some(_) => keys.sample(arguments.history_keys.into()),
+            None => BTreeSet::new(),
+        };
+        let create_history = |path| History::create(path, &arguments.key_prefix, sampled.clone(), rand::random());
+        let history = arguments.history.as_deref().map(create_history);
+        let log = arguments.hdr.as_deref().map(OutputFile::create).transpose()?;
+        let mut values_rng = rng(arguments.seed, VALUES_RNG);
+        let pool = WorkerPool {
+            size: arguments.in_flight(),
+            clients: arguments.clients as usize,
+            seed: arguments.seed,
+            connections: Connections::open(&arguments, &cluster).await?,
+            workload: Workload::new(arguments.mix(), keys, arguments.value_bytes, &mut values_rng),
+            key_prefix: arguments.key_prefix.clone(),
+            history: history.transpose()?.map(RefCell::new),
+            expected: arguments.check.then(RefCell::default),
+            retry_for: arguments.connection.timeout,
+            conflicts: Cell::new(0),
+            on_operation: Box::new(|| ()),
+        };
+        Ok(Generator { arguments, cluster, pool, sampled, log })
+    }
+
+    /// Writes the keys that the load needs, and opens the sessions.
+    async fn prepare(&self) -> Result<(), CliError> {
+        let Generator { arguments, pool, sampled, .. } = self;
+        // Reads must find every key, and the history needs the first value of each recorded key.
+        if arguments.mix().reads() {
+            pool.for_each("keys written", numbers(0..arguments.keys()), Operation::Put).await?;
+        } else {
+            pool.for_each("keys written", sampled.iter().copied(), Operation::Put).await?;
+        }
+        pool.connections.prepare(arguments.connections(), &pool.key_name(u64::MAX)).await;
+        Ok(())
+    }
+
+    async fn run(&mut self) -> Result<Load, CliError> {
+        run_load(&self.arguments, &self.pool, &self.sampled, self.log.take()).await
+    }
+
+    async fn report<T>(self, Load { pacer, mut stats, cpu_s }: Load, format: fn(Run<'_>) -> T) -> Result<T, CliError> {
+        let Generator { arguments, cluster, pool, sampled, .. } = self;
+        stats.finish()?;
+        let recorded = pool.history.map(|history| history.into_inner().finish()).transpose()?;
+        let measured_from = pacer.phases.measured_from;
+        let measured = match arguments.measured() {
+            Measured::For(time) => time,
+            Measured::Count(_) => stats.last_end.saturating_duration_since(measured_from).max(Duration::from_micros(1)),
+        };
+        stats.timeline.finish(measured);
+        let run = Run {
+            arguments: &arguments,
+            engine: cluster.engine.as_deref(),
+            targets: cluster.describe(&arguments),
+            measured_from_unix_us: unix_us(measured_from),
+            seconds: measured.as_secs_f64(),
+            cpu_s,
+            not_started: pacer.missed_starts().await,
+            conflicts: pool.conflicts.get(),
+            history: recorded.map(|operations| (sampled.len(), operations)),
+            wrong_response: pool.expected.and_then(|expected| expected.into_inner().wrong_response),
+            stats,
+        };
+        Ok(format(run))
+    }
 }
 
 /// A load that has ended.
@@ -145,20 +193,13 @@ struct Load {
     cpu_s: f64,
 }
 
-/// Writes the keys that the load needs, and runs it.
+/// Runs the load, whose keys exist.
 async fn run_load(
     arguments: &BenchArgs,
     pool: &WorkerPool,
     sampled: &BTreeSet<u64>,
     log: Option<OutputFile>,
 ) -> Result<Load, CliError> {
-    // Reads must find every key, and the history needs the first value of each recorded key.
-    if arguments.mix().reads() {
-        pool.for_each("keys written", numbers(0..arguments.keys()), Operation::Put).await?;
-    } else {
-        pool.for_each("keys written", sampled.iter().copied(), Operation::Put).await?;
-    }
-    pool.connections.prepare(arguments.connections(), &pool.key_name(u64::MAX)).await;
     let watchers = match (&pool.connections, arguments.watchers) {
         (Connections::Etcd(clients), Some(_)) => Some(Watchers::open(clients, pool.size, pool.key_name(0)).await?),
         _ => None,

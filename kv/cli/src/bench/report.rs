@@ -50,7 +50,7 @@ impl Run<'_> {
     }
 
     fn protocol(&self) -> String {
-        let protocol: &Protocol = &self.arguments.protocol;
+        let protocol: &Protocol = &self.arguments.protocol();
         protocol.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
 

@@ -27,8 +27,8 @@ pub(super) async fn wait_for_start() -> Result<(), CliError> {
 
 /// Prints a line at the start and at the end of the measured time.
 pub(super) async fn announce(phases: &Phases) -> Result<(), CliError> {
-    sleep_until(phases.measured_from.into()).await;
+    sleep_until(phases.measured_from).await;
     output::line("measuring")?;
-    sleep_until(phases.until().unwrap_or(phases.measured_from).into()).await;
+    sleep_until(phases.until().unwrap_or(phases.measured_from)).await;
     output::line("measured")
 }

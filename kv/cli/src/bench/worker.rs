@@ -24,7 +24,7 @@ use super::workload::{Operation, Workload};
 use crate::error::CliError;
 
 /// A worker's pause after a failure, so that a cluster without a leader is not flooded.
-pub(super) const PAUSE: Duration = Duration::from_millis(20);
+const PAUSE: Duration = Duration::from_millis(20);
 /// The run ends if one worker fails so often before or after the load.
 const FAILURES_MAX: u32 = 100;
 
@@ -44,6 +44,8 @@ pub(super) struct WorkerPool {
     pub(super) retry_for: Duration,
     /// Writes of read-modify-writes that failed because the key had changed.
     pub(super) conflicts: Cell<u64>,
+    /// It is called before each operation.
+    pub(super) on_operation: Box<dyn Fn()>,
 }
 
 /// One of many independent generators from the same seed.
@@ -153,6 +155,7 @@ impl Worker<'_> {
     async fn execute(&mut self, operation: Operation) -> (Instant, Result<(), Failure>) {
         let pool = self.pool;
         let connection = pool.connections.acquire(self.client).await;
+        (pool.on_operation)();
         let sent = Instant::now();
         let outcome = match operation {
             Operation::Put(key) => self.put(&connection, key, Expect::Any, None).await,

@@ -151,6 +151,7 @@ impl ClientBuilder {
                 submissions,
                 status: status.clone(),
                 watches,
+                watch_links: Default::default(),
                 window: Arc::new(Semaphore::new(self.window)),
                 request_timeout: self.request_timeout,
             }),

@@ -11,10 +11,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::ClusterId;
+use kv_api::Secret;
+use kv_api::wire::EXTENDED_ALPN;
+use parking_lot::Mutex;
 use runtime::net::TcpStream;
 use runtime::time::{Instant, timeout};
 use rustls::{AlertDescription, CertificateError};
 use rustls_pki_types::ServerName;
+use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsConnector;
@@ -87,6 +91,11 @@ pub(super) struct Connected {
     pub(super) round_trip: Duration,
 }
 
+/// Returns whether the node speaks the extended protocol on this connection.
+pub(super) fn is_extended(stream: &Stream) -> bool {
+    stream.get_ref().1.alpn_protocol() == Some(EXTENDED_ALPN)
+}
+
 /// A connection whose hellos were exchanged.
 pub(super) type Dialed = (Connected, Welcome);
 
@@ -97,6 +106,8 @@ pub(super) struct Dialer {
     credentials: Option<Credentials>,
     step_timeout: Duration,
     resolver: Resolver,
+    /// The last password ticket that a node has issued.
+    ticket: Mutex<Option<Secret>>,
     watch_dials: Semaphore,
 }
 
@@ -107,26 +118,30 @@ impl Dialer {
             credentials,
             step_timeout: (request_timeout / 4).clamp(STEP_TIMEOUT_MIN, STEP_TIMEOUT_MAX),
             resolver: Resolver::default(),
+            ticket: Mutex::default(),
             watch_dials: Semaphore::new(WATCH_DIALS_MAX),
         }
     }
 
-    /// Opens a connection for requests to one of these nodes, each `host:port`. Returns the outcome with the address of
+    /// Opens a connection for requests or for many watches to one of these nodes, each `host:port`. Returns the outcome with the address of
     /// the node whose handshake succeeded, or else of a node that failed.
     pub(super) async fn dial(
         &self,
         addresses: &[String],
         cluster: Option<ClusterId>,
+        purpose: Purpose,
     ) -> (String, Result<Dialed, DialError>) {
-        let connector = self.connector().await;
+        let mut config = self.tls.config(EXTENDED_ALPN).await;
+        config.alpn_protocols.extend((purpose == Purpose::Requests).then(|| ALPN.to_vec()));
+        let connector = connector_of(config);
         let attempts = addresses.iter().map(|address| self.resolve_and_connect(&connector, address)).collect();
         let (position, connected) = first_success(attempts, NODE_DELAY).await;
         let address = addresses.get(position).cloned().unwrap_or_default();
-        let outcome = async { self.greet(&address, connected?, cluster, Purpose::Requests, &[]).await }.await;
+        let outcome = async { self.greet(&address, connected?, cluster, purpose, &[]).await }.await;
         (address, outcome)
     }
 
-    /// Opens the connection of a watch, and sends the frame with its request.
+    /// Opens the connection of a single watch at a node of version 0.1, and sends the frame with its request.
     pub(super) async fn dial_watch(
         &self,
         target: Target,
@@ -135,14 +150,8 @@ impl Dialer {
     ) -> Result<Stream, DialError> {
         // The semaphore is never closed.
         let (_permit, address) = (self.watch_dials.acquire().await, target.socket.to_string());
-        let connected = self.connect(&self.connector().await, &address, target).await?;
+        let connected = self.connect(&connector_of(self.tls.config(ALPN).await), &address, target).await?;
         Ok(self.greet(&address, connected, Some(cluster), Purpose::Watch, request).await?.0.stream)
-    }
-
-    async fn connector(&self) -> TlsConnector {
-        let mut config = self.tls.config(ALPN).await;
-        config.max_fragment_size = Some(RECORD_BYTES_MAX);
-        TlsConnector::from(Arc::new(config))
     }
 
     /// Resolves `host:port`, and completes a handshake with one of its addresses.
@@ -175,8 +184,12 @@ impl Dialer {
     ) -> Result<Dialed, DialError> {
         let ours = ClientHello { cluster, credentials: self.credentials.clone(), purpose };
         let limit = if ours.credentials.is_some() { self.step_timeout.max(LOGIN_TIMEOUT) } else { self.step_timeout };
-        let bytes = [&hello::encode(&ours).map_err(DialError::Hello)?, first_frame].concat();
-        let exchanged = timeout(limit, exchange_hellos(address, &mut connected.stream, &bytes)).await;
+        let mut bytes = hello::encode(&ours).map_err(DialError::Hello)?;
+        if is_extended(&connected.stream) {
+            bytes.extend(hello::encode(&*self.ticket.lock()).map_err(DialError::Hello)?);
+        }
+        bytes.extend(first_frame);
+        let exchanged = timeout(limit, self.exchange_hellos(address, &mut connected.stream, &bytes)).await;
         let rejection = match exchanged.map_err(|_| late(address))?? {
             ServerHello::Welcome(welcome) => match cluster.filter(|client| *client != welcome.cluster) {
                 Some(client) => HelloRejection::OtherCluster { node: welcome.cluster, client },
@@ -188,6 +201,18 @@ impl Dialer {
             }
         };
         Err(DialError::Hello(HelloError::Rejected(rejection)))
+    }
+
+    async fn exchange_hellos(&self, address: &str, stream: &mut Stream, ours: &[u8]) -> Result<ServerHello, DialError> {
+        let lost = |error| failed(address, &error);
+        stream.write_all(ours).await.map_err(lost)?;
+        stream.flush().await.map_err(lost)?;
+        let theirs = read_hello(address, stream).await?;
+        if matches!(theirs, ServerHello::Welcome(_)) && is_extended(stream) {
+            let ticket = read_hello(address, stream).await?;
+            *self.ticket.lock() = ticket;
+        }
+        Ok(theirs)
     }
 }
 
@@ -206,10 +231,13 @@ async fn first_success(
     (position, Err(error))
 }
 
-async fn exchange_hellos(address: &str, stream: &mut Stream, ours: &[u8]) -> Result<ServerHello, DialError> {
+fn connector_of(mut config: rustls::ClientConfig) -> TlsConnector {
+    config.max_fragment_size = Some(RECORD_BYTES_MAX);
+    TlsConnector::from(Arc::new(config))
+}
+
+async fn read_hello<T: DeserializeOwned>(address: &str, stream: &mut Stream) -> Result<T, DialError> {
     let lost = |error| failed(address, &error);
-    stream.write_all(ours).await.map_err(lost)?;
-    stream.flush().await.map_err(lost)?;
     let mut prefix = [0; hello::PREFIX_BYTES];
     stream.read_exact(&mut prefix).await.map_err(lost)?;
     let mut body = vec![0; hello::body_bytes(prefix).map_err(DialError::Hello)?];

@@ -24,6 +24,7 @@ use kv_api::SessionId;
 use runtime::time::Instant;
 use tokio::sync::watch;
 
+use super::addresses::Addresses;
 use super::clock;
 use super::dial::{Dialer, Target};
 use super::error::ClientError;
@@ -37,18 +38,22 @@ use dialing::Attempt;
 /// How long a running node may leave all requests outstanding, beyond four times its usual wait.
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// The node of the active link, to which watches connect as well.
+/// The node of the active link.
 #[derive(Clone, Debug)]
 pub(super) struct ActiveNode {
     pub(super) link: LinkId,
     pub(super) target: Target,
     pub(super) cluster: ClusterId,
+    /// Whether the node lets watches share a connection.
+    pub(super) is_extended: bool,
 }
 
 /// The part of the driver's state that the rest of the client can observe.
 #[derive(Clone, Debug, Default)]
 pub(super) struct DriverStatus {
     pub(super) connection: Option<ActiveNode>,
+    /// The endpoints and the known members.
+    pub(super) addresses: Arc<[String]>,
     /// The open session.
     pub(super) session: Option<SessionId>,
     /// Why the last attempt to connect failed. The next success clears it.
@@ -60,8 +65,7 @@ pub(super) struct DriverStatus {
 pub(super) struct Driver {
     dialer: Arc<Dialer>,
     pub(super) submissions: Arc<Submissions>,
-    /// The endpoints, in the order in which they are dialed next.
-    endpoints: Vec<String>,
+    addresses: Addresses,
     /// Whether the client dials the leader and other members, and not only the endpoints that it was given.
     follows_leader: bool,
     tracker: RequestTracker<Caller>,
@@ -96,19 +100,18 @@ pub(super) struct Driver {
 impl Driver {
     pub(super) fn new(
         dialer: Arc<Dialer>,
-        mut endpoints: Vec<String>,
+        endpoints: Vec<String>,
         follows_leader: bool,
         tracker: RequestTracker<Caller>,
         seed: u64,
     ) -> (Driver, watch::Receiver<DriverStatus>) {
         let (status, seen) = watch::channel(DriverStatus::default());
         let now = Instant::now();
-        let first = (seed % endpoints.len().max(1) as u64) as usize;
-        endpoints.rotate_left(first);
+
         let driver = Driver {
             dialer,
             submissions: Arc::default(),
-            endpoints,
+            addresses: Addresses::new(endpoints, seed),
             follows_leader,
             tracker,
             active: None,
@@ -273,7 +276,12 @@ impl Driver {
                 self.set_leader(leader);
                 self.leader_due = now;
             }
-            ServerMessage::Leader(_) | ServerMessage::Alive | ServerMessage::Receiving | ServerMessage::Busy => {}
+            ServerMessage::Members(members) if is_active => self.set_members(&members),
+            ServerMessage::Leader(_)
+            | ServerMessage::Members(_)
+            | ServerMessage::Alive
+            | ServerMessage::Receiving
+            | ServerMessage::Busy => {}
             ServerMessage::Closed(reason) => {
                 tracing::debug!(reason, "link lost");
                 self.tracker.on_link_lost(link, &format!("the connection was lost: {reason}"));

@@ -11,6 +11,7 @@ use runtime::time::Instant;
 use tokio::io::{AsyncReadExt, AsyncWrite};
 
 use super::dial::{Connected, Dialed, Stream, Target, describe};
+use super::leader_loss::LeaderLoss;
 use super::liveness::{Liveness, StallTolerance};
 use super::request_tracker::LinkId;
 use crate::wire::{FrameReader, Leader, Requests, ServerMessage, Welcome, append_frame};
@@ -27,8 +28,9 @@ pub(super) struct Link {
     pub(super) liveness: Liveness,
     /// Whether the last responses said that the node cannot serve requests.
     pub(super) is_refusing: bool,
-    /// Whether the node was the leader, and has known no leader since.
-    pub(super) has_stepped_down: bool,
+    /// The number of attempts to leave this node that have led back to it.
+    pub(super) returns: u32,
+    pub(super) leader_loss: LeaderLoss,
     stream: Stream,
     incoming: FrameReader,
     /// The number of reads that have returned bytes, even if they complete no frame.
@@ -45,10 +47,12 @@ impl Link {
             id,
             address,
             target,
+            leader_loss: LeaderLoss::new(&welcome, now),
             welcome,
             liveness: Liveness::new(round_trip, now),
             is_refusing: false,
-            has_stepped_down: false,
+            returns: 0,
+
             stream,
             incoming: FrameReader::new(),
             reads: 0,
@@ -63,6 +67,10 @@ impl Link {
         if self.liveness.check(self.reads, tolerance, now) {
             self.send(&Requests { timeout_ms: 0, requests: Vec::new() });
         }
+    }
+
+    pub(super) fn is_extended(&self) -> bool {
+        super::dial::is_extended(&self.stream)
     }
 
     /// Returns whether the last frame is written.

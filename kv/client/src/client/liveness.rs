@@ -101,7 +101,7 @@ impl Liveness {
             }
             ServerMessage::Receiving => self.on_progress(now),
             ServerMessage::Busy => self.is_busy = true,
-            ServerMessage::Leader(_) | ServerMessage::Closed(_) => {}
+            ServerMessage::Leader(_) | ServerMessage::Members(_) | ServerMessage::Closed(_) => {}
         }
     }
 

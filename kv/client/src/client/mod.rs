@@ -3,24 +3,28 @@
 //! ```text
 //!   put, get, txn … ──▶ window ──▶ driver: tracker ─▶ link ═══ TLS ═══▶ the leader
 //!                                    │  session, numbers, retries
-//!   watch ── its own connection ─────┴──────────────── TLS ═══▶ the node of the link
+//!   watches ── a shared connection ──┴──────────────── TLS ═══▶ any node
 //! ```
 
+mod addresses;
 mod builder;
 mod clock;
 mod dial;
 mod driver;
 mod error;
 mod id_map;
+mod leader_loss;
 mod link;
 mod liveness;
 mod request_tracker;
 mod scan;
 mod session;
+mod stream_end;
 mod submissions;
 #[cfg(test)]
 mod tests;
 mod watch;
+mod watch_link;
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -52,6 +56,7 @@ struct Inner {
     submissions: Arc<Submissions>,
     status: seen::Receiver<DriverStatus>,
     watches: Weak<()>,
+    watch_links: watch_link::WatchLinks,
     window: Arc<Semaphore>,
     request_timeout: Duration,
 }
@@ -65,7 +70,9 @@ impl Drop for Inner {
 /// A client of a cluster. It is cheap to clone; clones share the connection, the window and the session.
 ///
 /// The cluster applies each write exactly once. The client retries a request until it has a response or the request
-/// timeout expires. Concurrent requests have no order: await each request before sending the next if the order matters.
+/// timeout expires.
+/// While the cluster is overloaded, it retries only about one request in five.
+/// Concurrent requests have no order: await each request before sending the next if the order matters.
 /// Dropping a request's future does not undo a write that was sent.
 ///
 /// The client moves to another node if its node sends nothing for three round trips and about 20 ms after a
@@ -286,14 +293,17 @@ impl Client {
             if is_write { ClientError::NotApplied { reason } } else { ClientError::NoResponse { reason } }
         };
         let window = &self.inner.window;
-        // Set a timer only if the window is full: a timer costs more than a permit.
+        // Set a timer only if the window is full: a timer costs more than a permit. The second half of the time is for
+        // the cluster, or an overloaded client would send only requests that time out.
         let permit = match window.clone().try_acquire_owned() {
             Ok(permit) => permit,
-            Err(_) => match runtime::time::timeout_at(deadline, window.clone().acquire_owned()).await {
-                Ok(Ok(permit)) => permit,
-                Ok(Err(_)) => return Err(unsent(CLOSED)),
-                Err(_) => return Err(unsent("the window was full until the request timeout")),
-            },
+            Err(_) => {
+                match runtime::time::timeout(self.inner.request_timeout / 2, window.clone().acquire_owned()).await {
+                    Ok(Ok(permit)) => permit,
+                    Ok(Err(_)) => return Err(unsent(CLOSED)),
+                    Err(_) => return Err(unsent("the window was full for half of the request timeout")),
+                }
+            }
         };
         let (response, responded) = oneshot::channel();
         let caller = Caller { response, _permit: Some(permit) };

@@ -34,6 +34,7 @@ use super::session::{Phase, Session};
 use crate::backoff::Backoff;
 use crate::error::without_advice;
 use crate::protocol::ErrorCode;
+use crate::retry_budget::RetryBudget;
 use crate::wire::{ClientRequest, FRAME_REQUESTS_MAX, Failure, Request, Requests, Response};
 
 /// The delay before a request is sent again.
@@ -116,6 +117,7 @@ pub(super) struct RequestTracker<W> {
     /// Whether a session has lost its ephemeral keys and no caller has been told yet.
     has_unreported_loss: bool,
     random: SeededRandom,
+    budget: RetryBudget,
     /// Outcomes that were not taken yet.
     done: Vec<(W, Outcome)>,
 }
@@ -135,6 +137,7 @@ impl<W: Waiter> RequestTracker<W> {
             last_loss: None,
             has_unreported_loss: false,
             random: SeededRandom::new(seed),
+            budget: RetryBudget::default(),
             done: Vec::new(),
         }
     }
@@ -152,6 +155,7 @@ impl<W: Waiter> RequestTracker<W> {
     pub(super) fn submit(&mut self, kind: RequestKind, waiter: Option<W>, deadline: Option<Instant>) {
         let id = self.next_id;
         self.next_id += 1;
+        self.budget.on_request();
         if let Some(deadline) = deadline {
             // All requests have the same timeout, so a new deadline is nearly always the latest.
             let position = self.deadlines.iter().rposition(|(at, _)| *at <= deadline).map_or(0, |before| before + 1);
@@ -262,7 +266,7 @@ impl<W: Waiter> RequestTracker<W> {
         let capacity = window.saturating_sub(self.in_flight(link)).min(FRAME_REQUESTS_MAX);
         let mut frame = Vec::with_capacity(capacity.min(self.ready.len()));
         let mut bytes = 0;
-        let mut timeout = Duration::ZERO;
+        let (mut longest, mut shortest) = (Duration::ZERO, Duration::MAX);
         while frame.len() < capacity {
             let Some(id) = self.pop_ready() else { break };
             let Some(pending) = self.pending.get(&id) else { continue };
@@ -279,22 +283,24 @@ impl<W: Waiter> RequestTracker<W> {
                 }
                 continue;
             }
-            if !frame.is_empty() && bytes + pending.bytes > FRAME_BYTES_TARGET {
+            let left = pending.deadline.map(|deadline| deadline - now);
+            let with_request = (longest.max(left.unwrap_or(OPEN_TIMEOUT)), shortest.min(left.unwrap_or(Duration::MAX)));
+            // A frame has one timeout, and the node must not work on a request beyond that request's deadline.
+            let fits = bytes + pending.bytes <= FRAME_BYTES_TARGET && node_timeout(with_request.0) <= with_request.1;
+            if !frame.is_empty() && !fits {
                 let queue = if is_unnumbered { &mut self.unnumbered } else { &mut self.ready };
                 queue.push_front(id);
                 break;
             }
             bytes += pending.bytes;
-            let left = pending.deadline.map_or(OPEN_TIMEOUT, |deadline| deadline.saturating_duration_since(now));
-            timeout = timeout.max(left);
+            (longest, shortest) = with_request;
             let Some(request) = self.start_attempt(id, link, now) else { continue };
             frame.push(ClientRequest { id, request });
         }
         if !frame.is_empty() {
             *self.in_flight.entry(link).or_default() += frame.len();
         }
-        // Give the node less than the time left, so that a rejection still arrives in time.
-        let timeout_ms = u32::try_from((timeout * 3 / 4).as_millis()).unwrap_or(u32::MAX);
+        let timeout_ms = u32::try_from(node_timeout(longest).as_millis()).unwrap_or(u32::MAX);
         Requests { timeout_ms, requests: frame }
     }
 
@@ -365,12 +371,14 @@ impl<W: Waiter> RequestTracker<W> {
     fn on_failure(&mut self, id: u64, Failure { code, message }: Failure, now: Instant) {
         let Some(pending) = self.pending.get_mut(&id) else { return };
         match code {
-            ErrorCode::UnknownOutcome => {
-                pending.unknown_reason = Some(without_advice(&message).to_owned());
-                self.retry(id, now);
-            }
             code if code.is_transient() => {
-                pending.rejection = Some(without_advice(&message).to_owned());
+                let is_unknown = code == ErrorCode::UnknownOutcome;
+                let reason = if is_unknown { &mut pending.unknown_reason } else { &mut pending.rejection };
+                *reason = Some(without_advice(&message).to_owned());
+                let adds_load = (is_unknown || code == ErrorCode::TooBusy) && pending.waiter.is_some();
+                if adds_load && !self.budget.try_retry(now) {
+                    return self.fail(id, "the cluster is overloaded, so wait a second");
+                }
                 self.retry(id, now);
             }
             code => {
@@ -499,4 +507,9 @@ impl<W: Waiter> RequestTracker<W> {
             }
         }
     }
+}
+
+/// Gives the node less than the time left, so that a rejection still arrives in time.
+fn node_timeout(left: Duration) -> Duration {
+    left / 4 * 3
 }

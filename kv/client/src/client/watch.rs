@@ -6,6 +6,7 @@
 
 use std::fmt;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -18,17 +19,20 @@ use runtime::time::timeout;
 use tokio::io::AsyncReadExt;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::dial::{DialError, Stream as TlsStream, describe};
+use super::dial::{Stream as TlsStream, describe};
 use super::driver::{ActiveNode, DriverStatus};
 use super::request_tracker::RETRY_BACKOFF;
+use super::stream_end::StreamEnd;
+use super::watch_link::WatchLink;
 use super::{CLOSED, Client, ClientError};
 use crate::WatchPosition;
 use crate::error::without_advice;
-use crate::protocol::ErrorCode;
-use crate::wire::{Failure, FrameReader, HelloError, HelloRejection, WatchEvent, WatchRequest, append_frame};
+use crate::wire::{FrameReader, WatchEvent, WatchRequest, append_frame};
 
 /// The maximum number of undelivered changes. At this limit the client stops reading the stream.
 const UNREAD_MAX: usize = 256;
+/// The maximum size of the bounds that are sent to a node, which has a lower limit of its own.
+const RANGE_BYTES_MAX: usize = 60 << 10;
 /// The time without a byte after which the watch's connection counts as lost. A node sends its progress every 5 s.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 
@@ -36,8 +40,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(15);
 type WatchItem = Result<(Change, WatchPosition), ClientError>;
 
 /// A stream that delivers each change of a range once, in revision order; see [`Client::watch`]. It resumes
-/// automatically, at another node if necessary. Each watch has its own connection, so a slow reader slows
-/// down only its own watch. The client buffers 256 changes and one frame for it.
+/// automatically, at another node if necessary. The watches of a client share a connection to any node, apart from
+/// its requests. A slow reader slows down only its own watch, for which the client buffers 256 changes, 1 MiB and one frame.
 ///
 /// The stream ends when the client is closed, or after an error such as:
 ///
@@ -73,6 +77,12 @@ impl Watch {
         range: KeyRange,
         from: Option<WatchPosition>,
     ) -> Result<Watch, ClientError> {
+        // The node would close the connection, and so interrupt the other watches.
+        if range.bytes() > RANGE_BYTES_MAX {
+            let message =
+                format!("the bounds of the range have {} bytes, which no key has; shorten them", range.bytes());
+            return Err(ClientError::TooLarge { message });
+        }
         let (sender, changes) = mpsc::channel(UNREAD_MAX);
         let (started_sender, started) = oneshot::channel();
         let (read_sender, read_through) = watch::channel(WatchPosition::before(1));
@@ -88,6 +98,7 @@ impl Watch {
             read_through: read_sender,
             interruption,
             full_since: None,
+            link: None,
             // Shorter than the caller's timeout, so that the reason still reaches the caller.
             start_timeout: start_timeout * 3 / 4,
         };
@@ -139,35 +150,6 @@ impl Stream for Watch {
     }
 }
 
-/// Why a stream of changes ended.
-enum StreamEnd {
-    /// The watch can resume.
-    Interrupted(String),
-    /// The node is partitioned from the leader, so the watch must resume at another node.
-    CutOff(String),
-    /// The node has too many watches. Retry for a while.
-    Full(String),
-    /// The watch cannot continue.
-    Failed(ClientError),
-    /// The watch was dropped.
-    Cancelled,
-}
-
-impl From<Failure> for StreamEnd {
-    fn from(Failure { code, message }: Failure) -> StreamEnd {
-        match code {
-            ErrorCode::TooBusy => StreamEnd::Full(message),
-            ErrorCode::NoLeader | ErrorCode::NoQuorum => StreamEnd::CutOff(message),
-            code if code.is_transient() => StreamEnd::Interrupted(message),
-            ErrorCode::TooLarge => StreamEnd::Failed(ClientError::TooLarge { message }),
-            ErrorCode::BadInput => StreamEnd::Failed(ClientError::BadInput { message }),
-            ErrorCode::Unauthenticated | ErrorCode::Forbidden => StreamEnd::Failed(ClientError::Denied { message }),
-            ErrorCode::OtherCluster => StreamEnd::Failed(ClientError::Incompatible { reason: message }),
-            _ => StreamEnd::Failed(ClientError::Unsupported { message }),
-        }
-    }
-}
-
 struct WatchTask {
     connections: watch::Receiver<DriverStatus>,
     /// Keeps the connection open.
@@ -183,6 +165,8 @@ struct WatchTask {
     interruption: watch::Sender<String>,
     /// The time since which nodes have reported too many watches.
     full_since: Option<Instant>,
+    /// The shared connection, once the watch has used one.
+    link: Option<Arc<WatchLink>>,
     /// How long to wait for a node with capacity for the watch, or for a node of this cluster.
     start_timeout: Duration,
 }
@@ -199,22 +183,23 @@ impl WatchTask {
                 Some(Err(error)) => return self.fail(error).await,
                 None => return,
             };
-            let before = self.position;
+            let (before, since) = (self.position, Instant::now());
             let mut connections = self.connections.clone();
-            let link = node.link;
-            let is_replaced =
-                |status: &DriverStatus| status.connection.as_ref().is_some_and(|active| active.link != link);
+            let (link, is_shared) = (node.link, node.is_extended);
+            let is_replaced = |status: &DriverStatus| {
+                !is_shared && status.connection.as_ref().is_some_and(|active| active.link != link)
+            };
             let end = tokio::select! {
                 biased;
                 end = self.read_stream(node) => end,
-                // Follow the client at once: the old node may be silent, and then never ends the stream.
+                // A connection without probes follows the client: the old node may be silent, and then never ends the stream.
                 is_open = async { connections.wait_for(is_replaced).await.is_ok() } => match is_open {
                     true => continue,
                     false => return,
                 },
             };
             // After progress, start again with the shortest delay.
-            if self.position != before {
+            if self.position != before || since.elapsed() > RETRY_BACKOFF.max {
                 attempts = 0;
             }
             let pause = RETRY_BACKOFF.delay(attempts, random());
@@ -223,18 +208,19 @@ impl WatchTask {
                 StreamEnd::Cancelled => return,
                 StreamEnd::Failed(error) => Some(error),
                 StreamEnd::Full(message) => {
+                    self.link.take().inspect(|link| link.mark_full());
                     let since = *self.full_since.get_or_insert_with(Instant::now);
                     // Fail now if the timeout would expire during the delay.
                     (since.elapsed() + pause >= self.start_timeout).then_some(ClientError::TooManyWatches { message })
                 }
-                StreamEnd::Interrupted(reason) => {
+                StreamEnd::CutOff(reason) if !is_shared => {
                     tracing::debug!(reason, "watch interrupted");
-                    self.interruption.send_replace(format!("no node started the watch: {}", without_advice(&reason)));
+                    Box::pin(self.find_working_node()).await;
                     None
                 }
-                StreamEnd::CutOff(reason) => {
+                StreamEnd::Interrupted(reason) | StreamEnd::CutOff(reason) => {
                     tracing::debug!(reason, "watch interrupted");
-                    self.find_working_node().await;
+                    self.interruption.send_replace(format!("no node started the watch: {}", without_advice(&reason)));
                     None
                 }
             };
@@ -293,6 +279,27 @@ impl WatchTask {
 
     /// Delivers the changes of one stream. This method is cancel-safe.
     async fn read_stream(&mut self, node: ActiveNode) -> StreamEnd {
+        if !node.is_extended {
+            self.link = None;
+            return Box::pin(self.read_own_connection(node)).await;
+        }
+        let inner = &self.client.inner;
+        let link =
+            self.link.get_or_insert_with(|| inner.watch_links.select(&inner.dialer, &inner.status, node.cluster));
+        let mut events = link.subscribe(WatchRequest { range: self.range.clone(), from: self.position });
+        loop {
+            let end = match events.next().await {
+                Ok(event) => self.on_event(event).await,
+                Err(end) => Some(end),
+            };
+            if let Some(end) = end {
+                return end;
+            }
+        }
+    }
+
+    /// Reads from a node of version 0.1, which needs a connection for each watch.
+    async fn read_own_connection(&mut self, node: ActiveNode) -> StreamEnd {
         let mut stream = match self.open(node).await {
             Ok(stream) => stream,
             Err(end) => return end,
@@ -319,14 +326,7 @@ impl WatchTask {
     async fn open(&self, node: ActiveNode) -> Result<TlsStream, StreamEnd> {
         let (request, mut frame) = (WatchRequest { range: self.range.clone(), from: self.position }, Vec::new());
         append_frame(&request, &mut frame).map_err(|error| StreamEnd::Interrupted(error.to_string()))?;
-        self.client.inner.dialer.dial_watch(node.target, node.cluster, &frame).await.map_err(|error| match error {
-            DialError::Unavailable(failure) => failure.into(),
-            DialError::Hello(HelloError::Rejected(HelloRejection::Unauthenticated { message })) => {
-                StreamEnd::Failed(ClientError::Denied { message })
-            }
-            // The driver finds out whether all nodes have become incompatible.
-            error => StreamEnd::Interrupted(error.to_string()),
-        })
+        self.client.inner.dialer.dial_watch(node.target, node.cluster, &frame).await.map_err(StreamEnd::from)
     }
 
     async fn on_event(&mut self, event: WatchEvent) -> Option<StreamEnd> {

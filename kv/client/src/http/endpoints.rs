@@ -38,7 +38,9 @@ use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue, LOCATION};
 use hyper::http::request::Builder;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::client::legacy::Client;
+use kv_api::protocol::TICKET_HEADER;
 use kv_hyper::HyperRuntime;
+use parking_lot::Mutex;
 use runtime::random;
 use runtime::time::Instant;
 
@@ -50,6 +52,7 @@ use crate::Credentials;
 use crate::backoff::Backoff;
 use crate::error::HttpError;
 use crate::protocol::{ErrorCode, TIMEOUT_HEADER};
+use crate::retry_budget::RetryBudget;
 use crate::tls::ClientTls;
 
 /// The delay before all endpoints are tried again.
@@ -85,6 +88,9 @@ pub(crate) struct Endpoints {
     /// The index of the endpoint that responded last. It is tried first.
     preferred: Arc<AtomicUsize>,
     liveness: Arc<Liveness>,
+    budget: Arc<Mutex<RetryBudget>>,
+    /// The last password ticket, with the credentials that it belongs to. Clones may have other credentials.
+    ticket: Arc<Mutex<Option<(Credentials, HeaderValue)>>>,
     pub(super) credentials: Option<Credentials>,
 }
 
@@ -106,7 +112,15 @@ impl Endpoints {
             .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
             .build(Connector::new(tls));
         let liveness = Arc::new(Liveness::new(endpoints.len()));
-        Ok(Endpoints { client, endpoints: endpoints.into(), preferred: Arc::default(), liveness, credentials: None })
+        Ok(Endpoints {
+            client,
+            endpoints: endpoints.into(),
+            preferred: Arc::default(),
+            liveness,
+            budget: Arc::default(),
+            ticket: Arc::default(),
+            credentials: None,
+        })
     }
 
     /// Tries endpoints until one responds or the timeout expires.
@@ -134,11 +148,10 @@ impl Endpoints {
     pub(crate) async fn open_at_preferred(&self, call: &Call) -> Result<(String, Incoming), HttpError> {
         let at = self.preferred.load(Ordering::Relaxed) % self.endpoints.len();
         let same = Endpoints {
-            client: self.client.clone(),
-            credentials: self.credentials.clone(),
             endpoints: [self.endpoints[at].clone()].into(),
             preferred: Arc::default(),
             liveness: Arc::new(Liveness::new(1)),
+            ..self.clone()
         };
         same.open(call).await
     }
@@ -151,6 +164,7 @@ impl Endpoints {
     ) -> Result<R, HttpError> {
         let deadline = Instant::now().checked_add(call.timeout).unwrap_or_else(|| Instant::now() + TIMEOUT_MAX);
         let mut failures = Failures::default();
+        self.budget.lock().on_request();
         for round in 0.. {
             if let Some(outcome) = self.round(call, deadline, &mut failures, &take).await {
                 return outcome;
@@ -201,9 +215,13 @@ impl Endpoints {
                 Ok(Ok(Err(error))) => {
                     available |= error.code() != Some(ErrorCode::NoQuorum);
                     failures.record_time(&error, asked.elapsed());
+                    let adds_load = matches!(error.code(), Some(ErrorCode::TooBusy | ErrorCode::UnknownOutcome));
                     if let Some(error) = on_error_response(error, call.retry, failures) {
                         self.preferred.store(at, Ordering::Relaxed);
                         return Some(Err(error));
+                    }
+                    if adds_load && !self.budget.lock().try_retry(Instant::now()) {
+                        return Some(Err(std::mem::take(failures).into_error(call)));
                     }
                 }
                 Ok(Err(NoResponse::NotSent(reason))) => failures.tried.push(format!("{endpoint}: {reason}")),
@@ -241,10 +259,19 @@ impl Endpoints {
     /// Completes once the node that serves a stream is silent. `endpoint` is as [`Endpoints::open`] has returned it.
     pub(crate) async fn wait_until_stream_is_silent(&self, endpoint: &str) {
         runtime::time::sleep(PROBE_INTERVAL_MAX).await;
-        match self.endpoints.iter().position(|known| known.to_string() == endpoint) {
+        match self.position(endpoint) {
             Some(at) => self.wait_until_silent(at, PROBE_DELAY).await,
             None => std::future::pending().await,
         }
+    }
+
+    /// Makes later requests begin behind a node that has ended a stream.
+    pub(crate) fn leave(&self, endpoint: &str) {
+        self.position(endpoint).into_iter().for_each(|at| self.prefer_next(at));
+    }
+
+    fn position(&self, endpoint: &str) -> Option<usize> {
+        self.endpoints.iter().position(|known| known.to_string() == endpoint)
     }
 
     /// Completes once the endpoint is silent, and makes later requests begin at the next endpoint.
@@ -305,6 +332,15 @@ impl Endpoints {
         Ok(Err(HttpError::from_response(head.status.as_u16(), &outcome.body)))
     }
 
+    fn keep_ticket(&self, headers: &HeaderMap) {
+        if let Some(credentials) = &self.credentials
+            && let Some(mut ticket) = headers.get(TICKET_HEADER).cloned()
+        {
+            ticket.set_sensitive(true);
+            *self.ticket.lock() = Some((credentials.clone(), ticket));
+        }
+    }
+
     async fn exchange(
         &self,
         endpoint: &Endpoint,
@@ -322,8 +358,12 @@ impl Endpoints {
                 .headers_mut()
                 .insert(AUTHORIZATION, HeaderValue::try_from(credentials.to_header()).map_err(invalid)?);
         }
+        if let Some(password @ Credentials::Password { .. }) = &self.credentials {
+            let ticket = self.ticket.lock().as_ref().filter(|(of, _)| of == password).map(|(_, ticket)| ticket.clone());
+            request.headers_mut().insert(TICKET_HEADER, ticket.unwrap_or(HeaderValue::from_static("")));
+        }
         // The connection pool repeats a request only if a pooled connection was closed before any byte was sent.
-        self.client.request(request).await.map_err(|error| {
+        self.client.request(request).await.inspect(|response| self.keep_ticket(response.headers())).map_err(|error| {
             if let Some(reason) = not_sent(&error) {
                 return NoResponse::NotSent(reason.to_owned());
             }

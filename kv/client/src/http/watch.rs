@@ -18,6 +18,7 @@ use http_body_util::BodyDataStream;
 use hyper::Method;
 use hyper::body::Incoming;
 use kv_api::Change;
+use kv_api::protocol::{KEEP_ALIVE_HEADER, KEEP_ALIVE_INTERVAL};
 use runtime::random;
 use tokio_util::codec::{FramedRead, LinesCodec, LinesCodecError};
 use tokio_util::io::StreamReader;
@@ -32,6 +33,8 @@ use crate::protocol::{LAST_EVENT_ID_HEADER, PREFIX_PARAMETER, WatchEvent};
 /// A node that sends nothing for this long is considered lost. It sends its progress every few seconds.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// The same time for a node that sends comments.
+const KEEP_ALIVE_TIMEOUT: Duration = KEEP_ALIVE_INTERVAL.saturating_mul(4);
 const LINE_BYTES_MAX: usize = 32 << 20;
 
 /// The parameters of [`HttpClient::watch`].
@@ -135,6 +138,7 @@ impl Watch {
             WatchEvent::Progress { .. } => {}
             WatchEvent::Ended { message, .. } => {
                 tracing::debug!(reason = message, "watch interrupted");
+                self.client.endpoints.leave(&endpoint);
                 (self.stream, self.interruptions) = (None, self.interruptions + 1);
             }
             WatchEvent::Compacted { first_revision } => {
@@ -153,13 +157,21 @@ impl Watch {
         }
         let mut call = Call::idempotent(Method::GET, path_and_query, self.timeout);
         call.headers.push(("accept", "text/event-stream".into()));
+        call.headers.push((KEEP_ALIVE_HEADER, "true".into()));
         if let Some(position) = self.position {
             call.headers.push((LAST_EVENT_ID_HEADER, position.to_string()));
         }
         let (endpoint, body) = self.client.endpoints.open(&call).await?;
         let body = BodyDataStream::new(body).map_err(to_io as fn(hyper::Error) -> io::Error);
         let lines = FramedRead::new(StreamReader::new(body), LinesCodec::new_with_max_length(LINE_BYTES_MAX));
-        Ok(Events { endpoint, lines, name: String::new(), data: String::new(), id: String::new() })
+        Ok(Events {
+            endpoint,
+            lines,
+            silence_timeout: SILENCE_TIMEOUT,
+            name: String::new(),
+            data: String::new(),
+            id: String::new(),
+        })
     }
 }
 
@@ -174,6 +186,7 @@ type Body = futures_util::stream::MapErr<BodyDataStream<Incoming>, fn(hyper::Err
 struct Events {
     endpoint: String,
     lines: FramedRead<StreamReader<Body, Bytes>, LinesCodec>,
+    silence_timeout: Duration,
     name: String,
     data: String,
     id: String,
@@ -184,11 +197,14 @@ impl Events {
     async fn next(&mut self) -> Result<Option<(WatchEvent, Option<WatchPosition>)>, HttpError> {
         loop {
             let invalid = |reason: String| HttpError::InvalidReply { endpoint: self.endpoint.clone(), reason };
-            let line = match runtime::time::timeout(SILENCE_TIMEOUT, self.lines.next()).await {
+            let buffered_bytes = self.lines.read_buffer().len();
+            let line = match runtime::time::timeout(self.silence_timeout, self.lines.next()).await {
                 Ok(Some(Ok(line))) => line,
                 Ok(Some(Err(error @ LinesCodecError::MaxLineLengthExceeded))) => {
                     return Err(invalid(error.to_string()));
                 }
+                // A long line is crossing a slow link.
+                Err(_) if self.lines.read_buffer().len() > buffered_bytes => continue,
                 _ => return Ok(None),
             };
             let (field, value) = line.split_once(':').unwrap_or((&line, ""));
@@ -207,7 +223,8 @@ impl Events {
                         return Ok(Some((event, id)));
                     }
                 }
-                // Ignore comments and `retry`.
+                "" if line == ":" => self.silence_timeout = KEEP_ALIVE_TIMEOUT,
+                // Ignore other comments and `retry`.
                 _ => {}
             }
         }

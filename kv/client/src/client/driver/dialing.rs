@@ -4,18 +4,22 @@
 //! At most one attempt runs at a time. An attempt is cancelled when its reason has changed: otherwise an attempt to
 //! reach a dead leader would delay the move to its successor.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use runtime::task::JoinHandle;
+use consensus_api::ClusterId;
+use futures_util::FutureExt;
+use runtime::task::AbortOnDrop;
 use runtime::time::Instant;
 
-use super::{ActiveNode, Driver, DriverStatus};
+use super::{ActiveNode, Driver};
 use crate::backoff::Backoff;
-use crate::client::dial::{DialError, Dialed};
+use crate::client::dial::{DialError, Dialed, Dialer};
 use crate::client::error::ClientError;
 use crate::client::link::Link;
 use crate::error::without_advice;
-use crate::wire::{HelloError, HelloRejection, Leader};
+use crate::staggered::first_success;
+use crate::wire::{HelloError, HelloRejection, Leader, Purpose, Welcome};
 
 /// The delay after all endpoints have failed.
 const REDIAL_BACKOFF: Backoff = Backoff { min: Duration::from_millis(20), max: Duration::from_millis(500) };
@@ -24,8 +28,9 @@ const LEADER_REDIAL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a node is used before the client may leave it as unhealthy. The delay grows with each unhealthy node in a
 /// row, so that the client does not cycle through nodes that all fail.
 const SWITCH_BACKOFF: Backoff = Backoff { min: Duration::from_millis(250), max: Duration::from_secs(4) };
-/// The maximum number of endpoints, including member addresses that the client learns later.
-const ENDPOINTS_MAX: usize = 32;
+/// The head start of the other addresses over an endpoint that may be a load balancer. It grows while that endpoint leads
+/// back to the same node, because it may only be another name of a node that is nearer than the others.
+const BALANCER_BACKOFF: Backoff = Backoff { min: Duration::from_millis(50), max: Duration::from_secs(2) };
 /// The maximum number of links that drain at a time.
 const DRAINING_MAX: usize = 4;
 
@@ -39,6 +44,8 @@ enum Reason {
     Unresponsive,
     /// The active node responds that it cannot serve requests.
     Refusing,
+    /// The active node [knows no leader](super::super::leader_loss).
+    Leaderless,
     /// Another node leads, at this address.
     Leader(String),
 }
@@ -49,13 +56,7 @@ type Outcome = (String, Result<Dialed, DialError>);
 /// An attempt to connect. Dropping it cancels the attempt.
 pub(super) struct Attempt {
     reason: Reason,
-    task: JoinHandle<Outcome>,
-}
-
-impl Drop for Attempt {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
+    task: AbortOnDrop<Outcome>,
 }
 
 /// Waits for the outcome of the attempt; waits forever if there is no attempt.
@@ -64,20 +65,37 @@ pub(super) async fn finished(attempt: &mut Option<Attempt>) -> Outcome {
     (&mut running.task).await.unwrap_or_else(|error| (String::new(), Err(DialError::Unreachable(error.to_string()))))
 }
 
+/// Dials each group of addresses once the previous group has failed, or has had `delay`.
+async fn dial_in_turn(
+    dialer: Arc<Dialer>,
+    groups: Vec<Vec<String>>,
+    cluster: Option<ClusterId>,
+    delay: Duration,
+) -> Outcome {
+    let split = |outcome: Outcome| if outcome.1.is_ok() { Ok(outcome) } else { Err(Box::new(outcome)) };
+    let attempts = groups.iter().map(|group| dialer.dial(group, cluster, Purpose::Requests).map(split)).collect();
+    first_success(attempts, delay).await.map_or_else(|mut failures| *failures.remove(0).1, |(_, outcome)| outcome)
+}
+
 impl Driver {
     /// Records the leader. Its address becomes an endpoint as well.
     pub(super) fn set_leader(&mut self, leader: Leader) {
-        leader.address.iter().for_each(|address| self.add_endpoint(address));
+        leader.address.iter().filter(|_| self.follows_leader).for_each(|address| self.addresses.learn(address));
         if let Some(active) = &mut self.active {
-            active.has_stepped_down = leader.node.is_none() && (active.has_stepped_down || active.leads(&self.leader));
+            active.leader_loss.on_leader(&leader, Instant::now());
         }
         self.leader = leader;
     }
 
-    fn add_endpoint(&mut self, address: &String) {
-        if self.follows_leader && self.endpoints.len() < ENDPOINTS_MAX && !self.endpoints.contains(address) {
-            self.endpoints.push(address.clone());
+    /// Records the members that the active node has named.
+    pub(super) fn set_members(&mut self, members: &[String]) {
+        // A node without a leader may be partitioned or removed, and so have missed changes.
+        if self.leader.node.is_some() {
+            self.addresses.retain(members);
         }
+        let named = members.iter().chain(&self.leader.address).filter(|_| self.follows_leader);
+        named.for_each(|address| self.addresses.learn(address));
+        self.status.send_modify(|status| status.addresses = self.addresses.all().into());
     }
 
     pub(super) fn drop_active(&mut self, now: Instant) {
@@ -86,7 +104,7 @@ impl Driver {
         if link.leads(&self.leader) {
             self.leader = Leader::default();
         }
-        self.try_last(&link.address);
+        self.addresses.try_last(&link.address);
         // Redial at once the first time that a link is lost right after connecting. If it happens again, back off.
         let is_at_once = now < self.switch_due;
         self.dial_due = if is_at_once && self.unhealthy_count > 0 { self.switch_due } else { now };
@@ -94,24 +112,19 @@ impl Driver {
         self.status.send_modify(|status| status.connection = None);
     }
 
-    /// Rotates the endpoints so that this address is the last one.
-    fn try_last(&mut self, address: &str) {
-        if let Some(position) = self.endpoints.iter().position(|endpoint| endpoint == address) {
-            self.endpoints.rotate_left(position + 1);
-        }
-    }
-
     fn reason(&self, now: Instant) -> Option<Reason> {
         let Some(active) = &self.active else { return Some(Reason::Disconnected) };
         if active.liveness.is_silent() {
             return Some(Reason::Silent);
         }
-        // A leader that steps down without a successor has lost its quorum, so it cannot complete its requests.
-        if self.tracker.in_flight(active.id) > 0 && (active.has_stepped_down || self.is_overdue(active, now)) {
+        if self.tracker.in_flight(active.id) > 0 && self.is_overdue(active, now) {
             return Some(Reason::Unresponsive);
         }
         if active.is_refusing {
             return Some(Reason::Refusing);
+        }
+        if active.leader_loss.search_due().is_some() {
+            return Some(Reason::Leaderless);
         }
         let leader = self.leader.address.as_ref().filter(|_| self.follows_leader && !active.leads(&self.leader));
         leader.filter(|address| **address != active.address).cloned().map(Reason::Leader)
@@ -122,6 +135,9 @@ impl Driver {
         match reason {
             Reason::Leader(_) => self.leader_due,
             Reason::Disconnected => self.dial_due,
+            Reason::Leaderless => {
+                self.active.as_ref().and_then(|it| it.leader_loss.search_due()).unwrap_or(self.dial_due)
+            }
             Reason::Silent if self.unhealthy_count == 0 => self.dial_due,
             Reason::Silent | Reason::Unresponsive | Reason::Refusing => self.dial_due.max(self.switch_due),
         }
@@ -133,7 +149,7 @@ impl Driver {
         // A node that refuses writes still serves stale reads. Those responses must not cancel every attempt.
         let continues = |attempt: &Attempt| match &reason {
             Some(reason) if *reason == attempt.reason => true,
-            None | Some(Reason::Leader(_)) => attempt.reason == Reason::Refusing,
+            None | Some(Reason::Leader(_) | Reason::Leaderless) => attempt.reason == Reason::Refusing,
             Some(_) => false,
         };
         self.attempt = self.attempt.take().filter(continues);
@@ -143,7 +159,14 @@ impl Driver {
             return Some(due);
         }
         let (addresses, dialer, cluster) = (self.addresses(&reason), self.dialer.clone(), self.cluster);
-        let task = runtime::spawn(async move { dialer.dial(&addresses, cluster).await });
+        // An endpoint that is no member's address may be a load balancer, and the only way to the other nodes.
+        let balancer = self.active.as_ref().filter(|active| {
+            let is_tried = matches!(reason, Reason::Leader(_)) || addresses.contains(&active.address);
+            !is_tried && !active.welcome.members.contains(&active.address)
+        });
+        let delay = BALANCER_BACKOFF.delay(balancer.map_or(0, |link| link.returns), self.random.next_u64());
+        let groups = Vec::from_iter([addresses].into_iter().chain(balancer.map(|link| vec![link.address.clone()])));
+        let task = runtime::spawn(dial_in_turn(dialer, groups, cluster, delay)).abort_on_drop();
         self.first_id_after_dial = self.tracker.next_id();
         self.attempt = Some(Attempt { reason, task });
         None
@@ -155,8 +178,8 @@ impl Driver {
             return vec![address.clone()];
         }
         let active = self.active.as_ref().map(|active| active.address.clone());
-        active.iter().for_each(|address| self.try_last(address));
-        let mut addresses = self.endpoints.clone();
+        active.iter().for_each(|address| self.addresses.try_last(address));
+        let mut addresses = self.addresses.all().to_vec();
         // A silent node stays in the list, because it may have been restarted.
         if *reason != Reason::Silent && addresses.len() > 1 {
             addresses.retain(|address| Some(address) != active.as_ref());
@@ -171,20 +194,41 @@ impl Driver {
     pub(super) fn on_dialed(&mut self, (address, outcome): Outcome) {
         let now = Instant::now();
         let Some(reason) = self.attempt.take().map(|attempt| attempt.reason.clone()) else { return };
-        self.try_last(&address);
+        self.addresses.try_last(&address);
+        let is_better = self.is_better(&reason, outcome.as_ref().ok().map(|(_, welcome)| welcome), now);
         match outcome {
-            Ok(dialed) => self.on_connected(address, &reason, dialed, now),
+            Ok(dialed) if is_better => self.on_connected(address, &reason, dialed, now),
+            Ok(_) => self.leader_due = now + LEADER_REDIAL_INTERVAL,
             Err(error) => {
                 tracing::debug!(address, %error, "connection failed");
                 self.failures += 1;
                 self.leader_due = now + LEADER_REDIAL_INTERVAL;
                 // Try every endpoint before waiting.
-                if self.failures.is_multiple_of(self.endpoints.len() as u32) && !matches!(reason, Reason::Leader(_)) {
-                    let round = self.failures / self.endpoints.len() as u32;
+                if self.failures.is_multiple_of(self.addresses.all().len() as u32)
+                    && !matches!(reason, Reason::Leader(_))
+                {
+                    let round = self.failures / self.addresses.all().len() as u32;
                     self.dial_due = now + REDIAL_BACKOFF.delay(round, self.random.next_u64());
                 }
                 self.report_failure(error, now);
             }
+        }
+    }
+
+    /// Returns whether to leave the active node for the node that an attempt has reached.
+    fn is_better(&mut self, reason: &Reason, found: Option<&Welcome>, now: Instant) -> bool {
+        let is_same = self.active.as_ref().zip(found).is_some_and(|(active, found)| active.welcome.node == found.node);
+        self.active.iter_mut().for_each(|active| active.returns += u32::from(is_same));
+        match (reason, &mut self.active) {
+            // The hint may be stale: a follower names a partitioned leader until its own election timeout.
+            (Reason::Leader(_), _) => found.is_some_and(|welcome| welcome.leader.node == Some(welcome.node)),
+            (Reason::Leaderless, Some(active)) => active.leader_loss.on_search(found, now),
+            // A new connection to the same node would only send the writes a second time.
+            (Reason::Refusing | Reason::Unresponsive, Some(active)) if is_same => {
+                self.switch_due = now + REDIAL_BACKOFF.delay(active.returns, self.random.next_u64());
+                false
+            }
+            _ => true,
         }
     }
 
@@ -210,7 +254,7 @@ impl Driver {
         let is_to_leader = matches!(reason, Reason::Leader(_));
         if let Some(before) = self.active.take() {
             self.unhealthy_count += u32::from(!is_to_leader);
-            if matches!(reason, Reason::Silent | Reason::Unresponsive) {
+            if matches!(reason, Reason::Silent | Reason::Unresponsive | Reason::Leaderless) {
                 self.tracker.on_link_lost(before.id, "the node did not respond");
             }
             self.drain(before, now);
@@ -222,11 +266,16 @@ impl Driver {
         self.switch_due = now + SWITCH_BACKOFF.delay(self.unhealthy_count, self.random.next_u64());
         self.set_leader(link.welcome.leader.clone());
         // The known nodes may all be removed from the cluster before this client hears of another leader.
-        link.welcome.members.iter().for_each(|address| self.add_endpoint(address));
-        let connection = Some(ActiveNode { link: link.id, target: link.target.clone(), cluster: link.welcome.cluster });
+        self.set_members(&link.welcome.members);
+        let connection = Some(ActiveNode {
+            link: link.id,
+            target: link.target.clone(),
+            cluster: link.welcome.cluster,
+            is_extended: link.is_extended(),
+        });
         self.active = Some(link);
         self.status.send_modify(|status| {
-            *status = DriverStatus { connection, session: status.session, failure: None, failures: 0 };
+            (status.connection, status.failure, status.failures) = (connection, None, 0);
         });
     }
 
