@@ -326,6 +326,7 @@ fuzz: deps
 sim:
 	$(CARGO) run --release --package simulator -- --engine all --seeds $(FIRST_SEED)..$$(( $(SEEDS) + $(FIRST_SEED) ))
 	$(CARGO) run --release --package simulator -- --engine all --profile service --seeds $(FIRST_SEED)..$$(( ($(SEEDS) + 4) / 5 + $(FIRST_SEED) ))
+	$(CARGO) run --release --package service-simulator -- --seeds $(FIRST_SEED)..$$(( ($(SEEDS) + 4) / 5 + $(FIRST_SEED) ))
 
 # testing/soak/README.md. All engines, unless one is chosen on the command line.
 soak: ENGINE = all

@@ -58,6 +58,8 @@ pub(crate) enum FoundBy {
     Seeds,
     /// Random schedules of the profile `service`, which a bare seed never selects.
     ServiceSeeds,
+    /// Random schedules of the service simulator, with the shipped node and clients.
+    NodeSeeds,
     /// A test of `testing/simulator/tests/scenarios`, for bugs that random schedules rarely trigger, or of `kv-core` or
     /// `engine-quepaxa`.
     Scenario(String),
@@ -68,6 +70,7 @@ impl From<String> for FoundBy {
         match text.as_str() {
             "seeds" => FoundBy::Seeds,
             "service-seeds" => FoundBy::ServiceSeeds,
+            "node-seeds" => FoundBy::NodeSeeds,
             _ => FoundBy::Scenario(text),
         }
     }

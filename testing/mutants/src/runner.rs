@@ -22,7 +22,7 @@ const SEEDS_MAX: u64 = 1000;
 const SERVICE_SEEDS_MAX: u64 = 40;
 
 /// Changes to the profile `dev`. With stored seeds, the copy runs for less time than it compiles.
-const PACKAGE_SETTINGS: [&str; 8] = [
+const PACKAGE_SETTINGS: [&str; 15] = [
     "simulator.opt-level='s'",
     "simulator.codegen-units=1",
     "kv-api.opt-level='s'",
@@ -30,6 +30,13 @@ const PACKAGE_SETTINGS: [&str; 8] = [
     "quorate-engine-core.opt-level='s'",
     "quorate-replica.opt-level='s'",
     "kv-core.opt-level=0",
+    "kv-server.opt-level=0",
+    "etcd-api.opt-level=0",
+    "etcd-proto.opt-level=0",
+    "kv-client.opt-level=0",
+    "kv-cli.opt-level=0",
+    "quorate-storage-rocks.opt-level=0",
+    "service-simulator.opt-level=0",
     "quorate-transport-quic.opt-level=0",
 ];
 
@@ -41,6 +48,8 @@ pub(crate) struct Programs {
     core_tests: Option<PathBuf>,
     /// The tests of `engine-quepaxa`, if a search needs them.
     quepaxa_tests: Option<PathBuf>,
+    /// The service simulator, if a search needs it.
+    service_simulator: Option<PathBuf>,
     /// The commands that have passed without a mutant. Several mutants share a seed or a scenario.
     passed: Mutex<BTreeSet<String>>,
 }
@@ -56,6 +65,7 @@ pub(crate) struct Search<'a> {
 pub(crate) enum By<'a> {
     Seeds,
     ServiceSeeds,
+    NodeSeeds,
     Scenario(&'a str),
     /// Random schedules, checked only by the clients' history.
     Clients,
@@ -92,6 +102,7 @@ pub(crate) fn searches(mutant: &Mutant) -> impl Iterator<Item = Search<'_>> {
     let found = mutant.found_by.iter().map(|(engine, by)| match by {
         FoundBy::Seeds => (*engine, By::Seeds),
         FoundBy::ServiceSeeds => (*engine, By::ServiceSeeds),
+        FoundBy::NodeSeeds => (*engine, By::NodeSeeds),
         FoundBy::Scenario(name) => (*engine, By::Scenario(name)),
     });
     let seen = mutant.seen_by_clients.iter().map(|engine| (*engine, By::Clients));
@@ -105,18 +116,26 @@ impl Programs {
         let mut tests = vec!["scenarios"];
         tests.extend(needs(Engine::Core).then_some("core_tests"));
         tests.extend(needs(Engine::QuepaxaRules).then_some("quepaxa"));
+        tests.extend(searches.iter().any(|search| search.by == By::NodeSeeds).then_some("service"));
         let mut built = build_tests(copy, target, &tests)?;
         let (simulator, scenarios) =
             built.remove("simulator").zip(built.remove("scenarios")).ok_or("cargo has built no simulator")?;
         let (core_tests, quepaxa_tests) = (built.remove("core_tests"), built.remove("quepaxa"));
-        Ok(Programs { simulator, scenarios, core_tests, quepaxa_tests, passed: Mutex::default() })
+        Ok(Programs {
+            simulator,
+            scenarios,
+            core_tests,
+            quepaxa_tests,
+            service_simulator: built.remove("service-simulator"),
+            passed: Mutex::default(),
+        })
     }
 
     /// Runs until something fails. Returns `None` if nothing does: the mutant is not found.
     fn run(&self, search: &Search<'_>, stored_seed: Option<u64>) -> Result<Option<Found>> {
         let all = match search.by {
             By::Scenario(name) => return self.play(&search.mutant.name, search.engine, name),
-            By::Seeds | By::Clients => 1..=SEEDS_MAX,
+            By::NodeSeeds | By::Seeds | By::Clients => 1..=SEEDS_MAX,
             By::ServiceSeeds => 1..=SERVICE_SEEDS_MAX,
         };
         let stored = stored_seed.filter(|seed| all.contains(seed)).map(|seed| seed..=seed);
@@ -143,7 +162,13 @@ impl Programs {
 
     /// Returns the command that runs these seeds until one fails.
     fn simulator(&self, search: &Search<'_>, seeds: RangeInclusive<u64>) -> Result<Command> {
-        let mut simulator = Command::new(&self.simulator);
+        let (program, mode) = match search.by {
+            By::NodeSeeds => {
+                (self.service_simulator.as_ref().ok_or("cargo has built no service simulator")?, "--first-failure")
+            }
+            _ => (&self.simulator, "first-failure"),
+        };
+        let mut simulator = Command::new(program);
         let engine = match search.engine {
             Engine::Raft => "raft",
             Engine::Paxos => "paxos",
@@ -153,7 +178,7 @@ impl Programs {
                 return Err(format!("the simulator has no seeds for {engine}; name a test in `found_by`").into());
             }
         };
-        simulator.args(["first-failure", "--engine", engine]);
+        simulator.args([mode, "--engine", engine]);
         simulator.arg(format!("--seeds={}..{}", seeds.start(), seeds.end() + 1));
         simulator.args((search.by == By::Clients).then_some("--clients-alone"));
         simulator.args((search.by == By::ServiceSeeds).then_some("--profile=service"));
@@ -249,7 +274,11 @@ fn first_failure(mut simulator: Command, mutant: &str) -> Result<Option<(u64, St
         return Ok(None);
     }
     let first_line = stdout.lines().next().unwrap_or_default();
-    match first_line.split_once(": ").and_then(|(seed, what)| Some((seed.parse().ok()?, what.to_owned()))) {
+    match first_line
+        .trim_start_matches("seed ")
+        .split_once(": ")
+        .and_then(|(seed, what)| Some((seed.parse().ok()?, what.to_owned())))
+    {
         Some(failure) => Ok(Some(failure)),
         None => Err(format!("{simulator:?} says: {stdout}{}", String::from_utf8_lossy(&output.stderr)).into()),
     }

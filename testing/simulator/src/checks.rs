@@ -383,11 +383,6 @@ impl Checks {
         self.report(found)
     }
 
-    /// Checks only that no other node has committed other entries.
-    pub(crate) fn agree(&mut self, node: NodeId, entries: &[SharedEntry]) -> Result<(), Violation> {
-        entries.iter().try_for_each(|entry| self.agreement.committed_by(node, entry).map(drop))
-    }
-
     fn check_commit(
         &mut self,
         node_disk: NodeDisk<'_>,

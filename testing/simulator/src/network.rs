@@ -6,7 +6,6 @@
 //!
 //! A link may be cut or clogged by several faults, and works again when all of them have ended.
 
-pub(crate) mod connection;
 mod delay;
 mod shapes;
 

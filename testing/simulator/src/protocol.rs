@@ -5,7 +5,6 @@ mod any_engine;
 mod any_message;
 pub(crate) mod describe;
 pub(crate) mod entry_data;
-mod erased;
 mod paxos;
 mod quepaxa;
 mod raft;

@@ -22,7 +22,6 @@ mod fast_path;
 mod fault_injector;
 mod faults;
 pub(crate) mod health;
-pub mod measured;
 mod node;
 mod recorder;
 pub(crate) mod request_log;
@@ -48,7 +47,6 @@ pub use self::cpu::CpuCost;
 use self::event_queue::{EventQueue, QueueKey, Scope, Task};
 use self::fault_injector::ActiveFaults;
 pub use self::faults::{PacketFilter, Survivors};
-use self::measured::Measured;
 use self::node::{Process, SimulatedNode, first_store};
 use self::request_log::RequestLog;
 pub(crate) use self::responses::Api;
@@ -193,8 +191,6 @@ pub struct World {
     /// The number of chosen membership changes that have been traced.
     pub(crate) memberships_traced: usize,
     pub(crate) responses: Option<Vec<Response>>,
-    is_measured: bool,
-    measured: Measured,
     events_this_instant: u32,
 }
 
@@ -216,10 +212,10 @@ impl World {
     }
 
     pub(crate) fn of(engine: EngineKind, config: WorldConfig) -> Result<World, Violation> {
-        World::with(engine, config, None)
+        World::with(engine, config)
     }
 
-    fn with(engine: EngineKind, config: WorldConfig, measured: Option<Measured>) -> Result<World, Violation> {
+    fn with(engine: EngineKind, config: WorldConfig) -> Result<World, Violation> {
         let mut random = SeededRandom::new(config.seed);
         let ids: Vec<NodeId> = (1..=config.all_nodes()).map(NodeId).collect();
         let nodes = ids.iter().map(|id| (*id, SimulatedNode::new(*id, draw_clock(&config, &mut random))));
@@ -239,8 +235,6 @@ impl World {
             pending_reads: BTreeMap::new(),
             request_log: RequestLog::default(),
             responses: None,
-            is_measured: measured.is_some(),
-            measured: measured.unwrap_or_else(|| Measured::new(measured::Costs::default(), Vec::new())),
             events_this_instant: 0,
             random,
             config,
@@ -259,27 +253,24 @@ impl World {
     pub(crate) fn start(&mut self, id: NodeId) -> Result<(), Violation> {
         let founders = self.config.founders();
         let store = self.store(id);
-        let settings = self.measured.settings(id);
         let config = EngineConfig {
             node: id,
             store,
             boot: 0,
             seed: self.random.next_u64(),
-            timing: settings.map_or(&self.config.timing, |it| &it.timing).clone(),
+            timing: self.config.timing.clone(),
             limits: self.config.limits.clone(),
-            write_quorum: settings.map_or(self.config.write_quorum_of(id), |it| it.write_quorum),
-            options: settings.map_or(&self.config.options, |it| &it.options).clone(),
+            write_quorum: self.config.write_quorum_of(id),
+            options: self.config.options.clone(),
             first_engine: None,
         };
         let now = self.now;
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
-        if let Err(error) = node.start(self.engine, settings.map(|it| it.engine), config, founders, &self.config, now) {
+        if let Err(error) = node.start(self.engine, config, founders, &self.config, now) {
             return self.handle_failed_start(id, &error);
         }
         self.atlas.mark_up(id);
-        if !self.is_measured {
-            self.check_start(id)?;
-        }
+        self.check_start(id)?;
         // The last process may have crashed between a snapshot and the trim.
         self.plan_trim(id)?;
         self.update_tick_interval(id);
@@ -380,14 +371,10 @@ impl World {
     }
 
     pub(crate) fn process_mut(&mut self, node: NodeId) -> Option<&mut Process> {
-        self.touch(node);
         self.nodes.get_mut(&node)?.process.as_mut()
     }
 
     pub(crate) fn record(&mut self, event: Event) {
-        if self.is_measured {
-            return;
-        }
         self.record_event(&event);
         self.request_log.observe(self.now, &event, &mut self.checks.exemptions);
         self.trace.record(self.now, event);
@@ -460,10 +447,7 @@ impl World {
     fn run_next(&mut self, until: MonoTime, scope: Scope) -> Result<bool, Violation> {
         let task = self.queue.first(scope);
         let due = |node: &SimulatedNode| node.wakes_at().into_iter().chain(node.next_transfer()).min();
-        let timer = match self.is_measured {
-            true => self.first_timer(),
-            false => self.nodes.values().filter_map(|node| Some((due(node)?.max(self.now), node.id))).min(),
-        };
+        let timer = self.nodes.values().filter_map(|node| Some((due(node)?.max(self.now), node.id))).min();
         match (task, timer) {
             (Some(key), timer) if key.0 <= until && timer.is_none_or(|(due, _)| key.0 <= due) => {
                 self.perform(key)?;
@@ -576,8 +560,7 @@ impl World {
     }
 
     fn issue_request(&mut self, id: NodeId, command: Option<Bytes>) -> Option<RequestId> {
-        let request =
-            IssuedRequest { committed: self.last_committed(), command: command.filter(|_| !self.is_measured) };
+        let request = IssuedRequest { committed: self.last_committed(), command };
         self.process_mut(id).filter(|process| !process.paused).map(|process| process.next_request(id, request))
     }
 }

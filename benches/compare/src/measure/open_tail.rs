@@ -26,8 +26,6 @@ use crate::hosts::Signal;
 use crate::plan::OpenTail;
 
 const VALUE_BYTES: usize = OpenTail::VALUE_BYTES;
-/// The number of requests that wait at the leader together. They fit in the backlog of its listener.
-const BURST: u64 = 100;
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Fails unless each node holds exactly its part of the tail, and the next leader commits all of it.
@@ -70,14 +68,15 @@ async fn open(tail: &OpenTail, cluster: &Cluster<'_>) -> Result<(), BoxError> {
     for id in &tail.missed_by {
         relay.block_routes(LinkName::new(1, *id).into());
     }
-    for first in (0..tail.entries).step_by(BURST as usize) {
-        let (end, mut connections) = (tail.entries.min(first + BURST), Vec::new());
-        for number in first..end {
-            let mut connection = TcpStream::connect(cluster.nodes[&1].http).await?;
-            connection.write_all(request(tail, number).as_bytes()).await?;
-            connections.push(connection);
-        }
-        let appended = timeout(ARRIVAL_TIMEOUT, cluster.wait_status(1, |status| status.last_index >= committed + end));
+    let leader = HttpClient::new([cluster.nodes[&1].http.to_string()])?;
+    for number in 0..tail.entries {
+        // Each client leaves once its entry is appended, because the leader would not admit thousands of writes that wait.
+        let mut connection = TcpStream::connect(cluster.nodes[&1].http).await?;
+        connection.write_all(request(tail, number).as_bytes()).await?;
+        let appended = timeout(ARRIVAL_TIMEOUT, async {
+            while leader.status(ARRIVAL_TIMEOUT).await?.last_index <= committed + number {}
+            Ok::<_, HttpError>(())
+        });
         appended.await.map_err(|_| "the leader does not take the tail; raise the option uncommitted-entries-max")??;
     }
     for (id, before) in ids.into_iter().zip(&before) {

@@ -4,8 +4,8 @@ use std::fmt;
 
 use consensus_api::{EngineConfig, EngineName, EngineSet, EngineStatus, Input, LogId, LogIndex, Membership, MonoTime};
 use kv_machine::KvMachine;
+use replica::ReplicaError;
 use replica::core::{Actions, Core};
-use replica::{EngineFactory, ReplicaError};
 
 use super::any_message::{AnyMessage, unwrap, wrap};
 use super::{Families, Protocol};
@@ -23,8 +23,6 @@ pub(crate) struct EngineKind {
 
 /// The arguments of [`replica::recover`].
 pub(crate) struct Recovery<'a> {
-    /// The node's own engine, which only the nodes of a measured world have.
-    pub(crate) factory: Option<EngineFactory>,
     pub(crate) config: EngineConfig,
     pub(crate) founders: Membership,
     pub(crate) log: &'a Disk,
@@ -48,11 +46,8 @@ impl EngineKind {
 }
 
 fn recover<P: Protocol>(recovery: Recovery<'_>) -> Result<Box<dyn AnyCore>, ReplicaError> {
-    let Recovery { factory, config, founders, log, machine, installed, now } = recovery;
-    Ok(match factory {
-        Some(factory) => Box::new(factory.recover(config, founders, log, machine, installed, now)?),
-        None => Box::new(replica::recover::<P, _, _>(config, founders, log, machine, installed, now)?),
-    })
+    let Recovery { config, founders, log, machine, installed, now } = recovery;
+    Ok(Box::new(replica::recover::<P, _, _>(config, founders, log, machine, installed, now)?))
 }
 
 /// The methods of [`Core`] and of its engine.

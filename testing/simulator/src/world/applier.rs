@@ -49,12 +49,8 @@ impl World {
         self.check_decisions(id)?;
         let Some(node) = self.nodes.get(&id) else { return Ok(false) };
         let entries: Vec<SharedEntry> = records.iter().cloned().flat_map(Record::into_entries).collect();
-        if self.is_measured {
-            self.checks.agree(id, &entries)?;
-        } else {
-            self.checks.committed((id, &node.disk), &entries, &disks(&self.nodes))?;
-            self.record(Event::Committed(id, entries.clone()));
-        }
+        self.checks.committed((id, &node.disk), &entries, &disks(&self.nodes))?;
+        self.record(Event::Committed(id, entries.clone()));
         let Some(process) = self.process_mut(id) else { return Ok(false) };
         process.snapshots.policy.count(&records);
         let epoch = process.snapshots.installations.epoch();
@@ -76,7 +72,7 @@ impl World {
     }
 
     fn schedule_apply(&mut self, id: NodeId) {
-        let due = if self.is_measured { self.applier_free_at(id) } else { self.now + self.work_delay(id) };
+        let due = self.now + self.work_delay(id);
         if let Some(node) = self.nodes.get(&id) {
             self.queue.schedule(due, Task::Apply { node: id, boot: node.boot });
         }
@@ -106,12 +102,7 @@ impl World {
         {
             return self.disk_failed(id, error);
         }
-        let revision = |world: &World| world.process(id).map_or(0, |process| process.machine.revision());
-        let before = revision(self);
         let replies = self.apply_batches(id, &entries)?;
-        if self.is_measured {
-            self.spend_on_changes(id, revision(self) - before);
-        }
         let Some(through) = self.finish_batch(id, &entries, replies)? else { return Ok(()) };
         let Some(process) = self.process_mut(id) else { return Ok(()) };
         process.snapshots.installations.applied(through);
@@ -128,9 +119,7 @@ impl World {
         replies: Vec<Bytes>,
     ) -> Result<Option<LogIndex>, Violation> {
         let Some(through) = entries.last().map(|entry| entry.index) else { return Ok(None) };
-        if !self.is_measured {
-            self.check_batch(id, entries, &replies, through)?;
-        }
+        self.check_batch(id, entries, &replies, through)?;
         self.record(Event::Applied(id, through));
         let has_crashed = self.reach(id, CrashPoint::AfterApply)? || self.respond_to_clients(id, entries, replies)?;
         Ok((!has_crashed).then_some(through))
@@ -210,12 +199,8 @@ impl World {
             if let Some(request) = entry.payload.request_id()
                 && let Some(process) = self.process(id).filter(|it| (request.origin, request.boot) == (id, it.boot_id))
             {
-                if self.is_measured {
-                    self.checks.reads.visible(entry.index);
-                } else {
-                    self.checks.completed(id, process.request(request.sequence), entry)?;
-                    self.checks.acknowledged(request, entry.index)?;
-                }
+                self.checks.completed(id, process.request(request.sequence), entry)?;
+                self.checks.acknowledged(request, entry.index)?;
                 if self.pending_reads.contains_key(&request) {
                     self.serve_read_at(id, request, through)?;
                 } else {

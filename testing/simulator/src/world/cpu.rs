@@ -39,9 +39,6 @@ pub(crate) struct Busy {
 impl World {
     /// Keeps a node busy for the CPU time of this write.
     pub(crate) fn charge_cpu(&mut self, id: NodeId, write: &Write) {
-        if self.is_measured {
-            return self.spend_on_write(id, write);
-        }
         let bytes: usize = write.entries.iter().map(|entry| entry.payload_bytes()).sum();
         let cost = self.config.cpu.of(records(&write.entries).count() as u64, bytes as u64);
         let until = self.step_ends_at(id) + cost;
@@ -58,18 +55,12 @@ impl World {
 
     /// Returns the time at which the effects of a node's current step leave the node.
     pub(crate) fn step_ends_at(&self, id: NodeId) -> MonoTime {
-        if self.is_measured {
-            return self.engine_free_at(id);
-        }
         let busy = self.process(id).and_then(|process| process.busy.as_ref());
         busy.map_or(self.now, |busy| busy.until.max(self.now))
     }
 
     /// Holds an event of a busy node. Returns the task if it can run now.
     pub(crate) fn hold_while_busy(&mut self, task: Task) -> Option<Task> {
-        if self.is_measured {
-            return self.wait_for_engine(task);
-        }
         match self.process_mut(task.node()).and_then(|process| process.busy.as_mut()) {
             Some(busy) if !matches!(task, Task::CpuFree { .. }) => {
                 busy.waiting.push(task);
@@ -81,9 +72,6 @@ impl World {
 
     /// Ends a step. Like the driver, the node then handles all waiting events before it checks its timer.
     pub(crate) fn free_cpu(&mut self, id: NodeId, boot: u64) -> Result<(), Violation> {
-        if self.is_measured {
-            return self.run_batch(id);
-        }
         let until = self.step_ends_at(id);
         if until > self.now {
             self.queue.schedule(until, Task::CpuFree { node: id, boot });

@@ -40,9 +40,6 @@ impl World {
     }
 
     pub(crate) fn dispatch_soon(&mut self, id: NodeId, boot: u64) -> Result<(), Violation> {
-        if self.is_measured {
-            return if self.is_batching(id) { Ok(()) } else { self.dispatch(id) };
-        }
         if self.random.below(1000) >= self.config.batching_permille {
             return self.dispatch(id);
         }
@@ -60,7 +57,6 @@ impl World {
 
     /// As [`World::step`], without a trace event.
     pub(crate) fn step_untraced(&mut self, id: NodeId, input: Input<AnyMessage>) -> Option<u64> {
-        self.touch(id);
         let node = self.nodes.get_mut(&id)?;
         let local = node.local(self.now);
         let process = node.process.as_mut().filter(|process| !process.paused)?;
@@ -95,14 +91,11 @@ impl World {
                 break;
             }
         }
-        if self.is_measured {
-            self.spend_deferred(id);
-        }
         Ok(())
     }
 
     fn check_status(&mut self, id: NodeId) -> Result<(), Violation> {
-        let Some(process) = self.process(id).filter(|_| !self.is_measured) else { return Ok(()) };
+        let Some(process) = self.process(id) else { return Ok(()) };
         let status = process.core.status();
         if process.reported != (status.role, status.leader) {
             let details = format!("is {:?} with leader {:?}, but has not reported it", status.role, status.leader);
@@ -137,16 +130,6 @@ impl World {
 
     fn send(&mut self, from: NodeId, outgoing: Outgoing<AnyMessage>) -> Result<(), Violation> {
         let Outgoing { to, lane, message, .. } = outgoing;
-        if self.is_measured {
-            let (bytes, stores) = (message.encoded_bytes().unwrap_or(0), self.stores(from, to));
-            self.transmit(
-                from,
-                lane,
-                bytes,
-                Task::Deliver(Packet { from, to, lane, stores, message: Arc::new(message) }),
-            );
-            return Ok(());
-        }
         if let Some((node, status)) = self.nodes.get(&from).and_then(|node| Some((node, node.status()?))) {
             let (claims, carried) = (message.claims(), message.carried_entries());
             self.checks.sent((from, &node.disk), status.commit_index, &claims, carried.as_ref())?;
@@ -194,9 +177,6 @@ impl World {
 
     pub(crate) fn deliver(&mut self, packet: Packet) -> Result<(), Violation> {
         let Packet { from, to, lane, stores, .. } = packet;
-        if self.is_measured {
-            return self.deliver_measured(packet);
-        }
         if self.network.is_clogged(from, to) {
             self.queue.hold((from, to), Task::Deliver(packet));
             return Ok(());
@@ -212,14 +192,6 @@ impl World {
             process.messages_received += 1;
         }
         self.input(to, Event::Received(packet), Input::Message { from, message })
-    }
-
-    fn deliver_measured(&mut self, packet: Packet) -> Result<(), Violation> {
-        let (from, to, bytes) = (packet.from, packet.to, packet.message.encoded_bytes().unwrap_or(0));
-        let Some(Task::Deliver(packet)) = self.receive(from, bytes, Task::Deliver(packet)) else { return Ok(()) };
-        let input = Input::Message { from, message: Arc::unwrap_or_clone(packet.message) };
-        let boot = self.is_connected(from, to).then(|| self.step_untraced(to, input)).flatten();
-        boot.map_or(Ok(()), |boot| self.dispatch_soon(to, boot))
     }
 
     pub(crate) fn drop_reason(&self, (from, to): (NodeId, NodeId), stores: (StoreId, StoreId)) -> Option<DropReason> {
@@ -239,11 +211,9 @@ impl World {
 
     fn begin_write(&mut self, id: NodeId, write: Write) -> Result<(), Violation> {
         self.charge_cpu(id, &write);
-        if !self.is_measured {
-            self.record(Event::Wrote(id, write.clone()));
-            self.checks.write_issued(self.identity(id), &write, &disks(&self.nodes))?;
-            self.check_decisions(id)?;
-        }
+        self.record(Event::Wrote(id, write.clone()));
+        self.checks.write_issued(self.identity(id), &write, &disks(&self.nodes))?;
+        self.check_decisions(id)?;
         if let Some(process) = self.process_mut(id) {
             process.queue(write);
         }
@@ -262,10 +232,7 @@ impl World {
         let waits = !process.writes.is_empty() || !process.trims.is_empty();
         if process.syncing.is_none() && waits {
             process.syncing = Some(process.writes.len());
-            match self.is_measured {
-                true => self.schedule_sync(id),
-                false => self.queue.schedule(due, Task::Sync { node: id, boot }),
-            }
+            self.queue.schedule(due, Task::Sync { node: id, boot });
         }
     }
 
@@ -313,10 +280,6 @@ impl World {
     }
 
     pub(crate) fn check_written(&mut self, id: NodeId, writes: &[Write]) -> Result<(), Violation> {
-        if self.is_measured {
-            self.count_sync(id, writes);
-            return Ok(());
-        }
         self.checks.written(self.identity(id), writes, &disks(&self.nodes))
     }
 
@@ -343,7 +306,7 @@ impl World {
 
     /// Compares the digest of a node's tables with those of other nodes at the same index.
     pub fn compare_digest(&mut self, id: NodeId) -> Result<(), Violation> {
-        let Some(process) = self.process_mut(id).filter(|process| !process.is_measured) else { return Ok(()) };
+        let Some(process) = self.process_mut(id) else { return Ok(()) };
         let (index, digest) = process.digest().map_err(|error| Violation::engine(id, error))?;
         // The digest covers the items through an in-memory hash. Compare that hash with the tables.
         if let Some(node) = self.nodes.get(&id) {
@@ -382,12 +345,9 @@ impl ActionHandler<AnyMessage> for NodeActionHandler<'_> {
 
     fn change_role(&mut self, change: RoleChange) -> Result<(), Stop> {
         if let Some(process) = self.world.process_mut(self.id) {
-            let (role, leader) = std::mem::replace(&mut process.reported, (change.role, change.leader));
+            let (_, leader) = std::mem::replace(&mut process.reported, (change.role, change.leader));
             if let Some(lost) = leader.filter(|leader| change.leader != Some(*leader)) {
                 process.snapshots.manager.on_leader_lost(lost);
-            }
-            if self.world.is_measured {
-                self.world.measured.count_role(self.id, role, change);
             }
         }
         self.world.record(Event::Role(self.id, change));

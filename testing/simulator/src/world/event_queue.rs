@@ -130,11 +130,6 @@ impl EventQueue {
         }
     }
 
-    /// Loses all packets that a link held.
-    pub(crate) fn discard(&mut self, from: NodeId, to: NodeId) {
-        self.held.remove(&(from, to));
-    }
-
     pub(crate) fn release_all(&mut self, now: MonoTime) {
         while let Some(((from, to), _)) = self.held.first_key_value() {
             let (from, to) = (*from, *to);

@@ -55,10 +55,6 @@ impl World {
         let kept = node.disk.lose_power(&records, outcomes);
         let kept = kept.map_err(|error| Violation::engine(id, error))?;
         self.atlas.mark_down(id);
-        if self.is_measured {
-            self.forget_work(id);
-            return Ok(());
-        }
         self.checks.copies.crashed(id);
         for task in process.held.iter().chain(process.busy.iter().flat_map(|busy| &busy.waiting)) {
             match task {

@@ -11,7 +11,6 @@ use consensus_api::{
 };
 use kv_machine::{Item, KvError, KvMachine, read_applied, schema};
 use memory::{MemorySnapshots, MemoryTables};
-use replica::EngineFactory;
 
 use crate::checks::{Identity, IssuedRequest};
 use crate::disk::Disk;
@@ -70,7 +69,6 @@ impl Slowness {
 #[derive(Debug)]
 pub(crate) struct Process {
     pub(crate) core: Box<dyn AnyCore>,
-    pub(crate) is_measured: bool,
     pub(crate) machine: KvMachine,
     /// The node's tables, as `machine` accesses them.
     pub(crate) tables: Arc<CountedTables>,
@@ -211,7 +209,7 @@ impl SimulatedNode {
     pub(crate) fn start(
         &mut self,
         engine: EngineKind,
-        factory: Option<EngineFactory>,
+
         mut config: EngineConfig,
         founders: Membership,
         world: &WorldConfig,
@@ -231,24 +229,20 @@ impl SimulatedNode {
         machine.limit_change_log(world.history_bytes);
         let [unwritten_bytes_max, recent_bytes_max, queued_bytes_max] =
             if world.tables_lag { memory_of(config.seed) } else { [0; 3] };
-        let is_measured = factory.is_some();
-        if !is_measured {
-            machine.limit_queued_writes(queued_bytes_max);
-            machine.limit_unwritten_changes(unwritten_bytes_max);
-            machine.limit_recent_changes(recent_bytes_max);
-        }
+        machine.limit_queued_writes(queued_bytes_max);
+        machine.limit_unwritten_changes(unwritten_bytes_max);
+        machine.limit_recent_changes(recent_bytes_max);
         if machine.applied().map_err(replica::ReplicaError::Machine)?.position.index == LogIndex::ZERO {
             // As in the service: the tables, and so every snapshot, hold the membership from the first start on.
             machine.bootstrap(Arc::new(founders.clone())).map_err(failed)?;
         }
         let installed = self.snapshots.installed().map_err(|error| replica::ReplicaError::Snapshots(error.into()))?;
         let recovery =
-            Recovery { factory, config, founders, log: &self.disk, machine: &machine, installed, now: self.local(now) };
+            Recovery { config, founders, log: &self.disk, machine: &machine, installed, now: self.local(now) };
         let core = (engine.recover)(recovery)?;
         let (status, applied) = (core.status(), core.applied());
         self.process = Some(Process {
             core,
-            is_measured,
             machine,
             tables,
             applied_on_fast_path: None,
@@ -336,11 +330,7 @@ impl Process {
             self.machine.apply_noops(run)?;
             return Ok(vec![Bytes::new(); entries.len()]);
         }
-        let mut replies = self.machine.apply(entries)?;
-        // The machine returns early after many megabytes.
-        while (1..entries.len()).contains(&replies.len()) && self.is_measured {
-            replies.extend(self.machine.apply(&entries[replies.len()..])?);
-        }
+        let replies = self.machine.apply(entries)?;
         assert_eq!(entries.len(), replies.len(), "the state machine must give one reply for each entry");
         Ok(replies)
     }

@@ -111,17 +111,12 @@ impl World {
     /// As [`World::serve_read`], with tables that have applied everything up to `applied`.
     pub(crate) fn serve_read_at(&mut self, node: NodeId, id: RequestId, applied: LogIndex) -> Result<(), Violation> {
         let pending_reads = self.pending_reads.remove(&id);
-        let read_path = pending_reads
-            .as_ref()
-            .filter(|_| !self.is_measured)
-            .map(|pending_reads| self.read_path(node, pending_reads));
+        let read_path = pending_reads.as_ref().map(|pending_reads| self.read_path(node, pending_reads));
         self.record(Event::ReadServed(id, applied, read_path.unwrap_or_default()));
         self.checks.read_served(id, applied)?;
         if let Some((key, api)) = pending_reads.and_then(|pending_reads| pending_reads.key) {
-            if !self.is_measured {
-                let seen = self.process(node).map_or(applied, |process| process.applied_by_tables());
-                self.request_log.record_read(id, seen);
-            }
+            let seen = self.process(node).map_or(applied, |process| process.applied_by_tables());
+            self.request_log.record_read(id, seen);
             let found = match api {
                 Api::Native => self.peek(node, &key)?,
                 Api::Mvcc => {

@@ -44,7 +44,7 @@ impl World {
 
     /// Adds changes to the global history if this node is the first to apply them.
     pub(crate) fn record_changes(&mut self, id: NodeId) -> Result<(), Violation> {
-        let Some(process) = self.process(id).filter(|_| !self.is_measured) else { return Ok(()) };
+        let Some(process) = self.process(id) else { return Ok(()) };
         let (reader, revision) = (process.machine.reader(), process.machine.revision());
         let mut next = ChangePosition::from(self.checks.watches.latest() + 1);
         while next.revision <= revision {

@@ -49,9 +49,7 @@ impl World {
         let state = process.machine.reload();
         let state = state.map_err(|error| Violation::engine(id, error))?;
         process.epoch += 1;
-        if !self.is_measured {
-            self.checks.installed(id, manifest, &state)?;
-        }
+        self.checks.installed(id, manifest, &state)?;
         self.record(Event::SnapshotInstalled(id, state.position.index));
         self.compare_store(id)?;
         self.compare_digest(id)?;

@@ -22,10 +22,7 @@ impl World {
         snapshots.manager.applied(applied);
         let position = snapshots.manager.report(local, snapshots.policy.growth());
         for peer in members.peers_of(id) {
-            let is_blocked = match self.is_measured {
-                true => !self.count_reports(id, peer),
-                false => self.network.is_cut(id, peer) || self.network.is_clogged(id, peer),
-            };
+            let is_blocked = self.network.is_cut(id, peer) || self.network.is_clogged(id, peer);
             if is_blocked || !self.is_running(peer) || !self.is_connected(id, peer) {
                 continue;
             }

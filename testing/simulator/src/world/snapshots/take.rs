@@ -52,13 +52,10 @@ impl World {
         }
         // Like a checkpoint, a snapshot flushes some of the tables' writes.
         let flushed = self.random.below(node.tables.unflushed() as u64 + 1) as usize;
-        node.tables.persist(if self.is_measured { usize::MAX } else { flushed });
+        node.tables.persist(flushed);
         let taken = node.snapshots.take().ok();
         self.check_snapshot_space(id, before)?;
         if let Some(manifest) = &taken {
-            if self.is_measured {
-                self.measured.count_snapshot(id);
-            }
             // Records the digest, which an installation of this snapshot must match.
             self.compare_digest(id)?;
             self.record(Event::SnapshotTaken(id, manifest.position.index));
@@ -131,9 +128,6 @@ impl World {
         let hard_state = node.disk.durable_hard_state();
         if let Err(error) = node.disk.trim(base) {
             return self.disk_failed(id, error);
-        }
-        if self.is_measured {
-            return self.input(id, Event::Trimmed(id, base.index), input);
         }
         let persisted = node.persisted();
         let trim =

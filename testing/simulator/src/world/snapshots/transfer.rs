@@ -49,7 +49,6 @@ impl World {
         id: NodeId,
         tell: impl FnOnce(&mut TransferManager<MemorySnapshots>, MonoTime),
     ) -> Result<(), Violation> {
-        self.touch(id);
         let disk_full_errors = self.disk_full_errors(id);
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
         let local = node.local(self.now);
@@ -84,11 +83,6 @@ impl World {
     fn send_transfer(&mut self, from: NodeId, to: NodeId, message: TransferMessage) {
         let message = self.maybe_corrupted(from, message);
         let lane = Lane::Bulk;
-        if self.is_measured {
-            let (bytes, stores) = (codec::encoded_bytes(&message).unwrap_or(0), self.stores(from, to));
-            let packet = Packet { from, to, lane, stores, message: Arc::new(message) };
-            return self.transmit(from, lane, bytes, Task::DeliverTransfer(packet));
-        }
         let bytes = self.wire_bytes((from, to), || codec::encoded_bytes(&message));
         self.record_send(|| codec::encoded_bytes(&message));
         let outcome = self.network.send((from, to, lane), bytes, self.now, &mut self.random);
@@ -124,11 +118,6 @@ impl World {
 
     pub(crate) fn deliver_transfer(&mut self, packet: Packet<TransferMessage>) -> Result<(), Violation> {
         let Packet { from, to, lane, stores, .. } = packet;
-        if self.is_measured {
-            let (bytes, message) = (codec::encoded_bytes(&*packet.message).unwrap_or(0), (*packet.message).clone());
-            let Some(_) = self.receive(from, bytes, Task::DeliverTransfer(packet)) else { return Ok(()) };
-            return self.with_transfer_manager(to, |manager, now| manager.on_message(now, from, message));
-        }
         if self.network.is_clogged(from, to) {
             self.queue.hold((from, to), Task::DeliverTransfer(packet));
             return Ok(());

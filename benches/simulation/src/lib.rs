@@ -1,20 +1,11 @@
 //! Runs a [`Scenario`] in virtual time, for `compare --simulated`. `docs/simulation.md` says what the model covers.
 //!
-//! ```text
-//!   point ──▶ steps: faults, changes
-//!     │
-//!     └─▶ clients ── requests ──▶ front_end ── entries, barriers ──▶ the simulator's measured world
-//!            ▲                                                            │
-//!            └────────────────── responses ── simulation ◀────────────────┘
-//! ```
-//!
-//! The engines, the order of their effects, recovery, snapshots and the state machine are the code that ships. So are
-//! the flags, the workload and the report of the load. The clients and the front ends are models.
+//! The nodes, the clients and the load generator are the code that ships, in a [`Cluster`](service_simulator::Cluster) of
+//! the service simulator. This crate translates a scenario's flags, costs and steps.
 
 #![warn(missing_docs)]
 
-mod clients;
-mod front_end;
+mod loads;
 mod open_tail;
 mod point;
 mod simulation;

@@ -1,5 +1,4 @@
-//! A connection of the transport, as a [measured](crate::world::measured) world models it. The other worlds lose and
-//! reorder messages, to test the engines. QUIC hides both from the engines, and turns them into delay:
+//! A model of a QUIC connection. QUIC hides loss and reordering from the engines, and turns them into delay:
 //!
 //! | on the link | the engine sees |
 //! | --- | --- |
@@ -13,8 +12,6 @@
 use std::time::Duration;
 
 use consensus_api::{Lane, MonoTime, SeededRandom};
-
-use super::delay::exponential_us;
 
 // The next five constants are those of `transport-quic`.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -47,15 +44,14 @@ pub struct Path {
 /// The messages from one node to another.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Connection {
-    path: Path,
+    pub(crate) path: Path,
     /// When the current cut began.
     cut_at: Option<MonoTime>,
     /// No message arrives before this time.
     pub(crate) resumes_at: MonoTime,
     /// Messages that are sent before this time are lost.
     connected_at: MonoTime,
-    /// For each lane, when its last message will have left the sender.
-    sent_at: [MonoTime; Lane::ALL.len()],
+
     /// The last arrival on the stream of each lane, and on the further streams for replication.
     arrivals: [MonoTime; Lane::ALL.len() + STREAMS_MAX],
     messages: usize,
@@ -92,7 +88,7 @@ impl Connection {
         Some(was_connected)
     }
 
-    /// Sends a message, and returns when it arrives unless the link is cut then. Replication uses `streams` streams in
+    /// Takes a message whose last byte has left the sender, and returns when it arrives unless the link is cut then. Replication uses `streams` streams in
     /// turn.
     pub(crate) fn send(
         &mut self,
@@ -105,13 +101,6 @@ impl Connection {
             let gap_us = (now.micros - self.last_send.micros).min(KEEP_ALIVE_US);
             (self.gap_us, self.last_send) = ((7 * self.gap_us + gap_us) / 8, now);
         }
-        let mut sent = now;
-        if let Some(rate) = self.path.bytes_per_second {
-            // Urgent lanes go first.
-            let free_at = self.sent_at[..=lane as usize].iter().copied().fold(now, MonoTime::max);
-            sent = free_at + Duration::from_micros(bytes as u64 * 1_000_000 / rate);
-            self.sent_at[lane as usize] = sent;
-        }
         let Path { delay_us, jitter_us, loss_permille, reorder_permille, .. } = self.path;
         let is_exact = jitter_us + loss_permille + reorder_permille == 0 || self.is_cut();
         let packets = if is_exact { 0 } else { bytes.div_ceil(PACKET_BYTES).min(PACKETS_MAX) };
@@ -121,7 +110,7 @@ impl Connection {
             self.messages += 1;
             stream = Lane::ALL.len() + self.messages % streams;
         }
-        self.arrivals[stream] = self.arrivals[stream].max(sent + Duration::from_micros(delay_us + late_us));
+        self.arrivals[stream] = self.arrivals[stream].max(now + Duration::from_micros(delay_us + late_us));
         self.arrivals[stream]
     }
 
@@ -142,6 +131,12 @@ impl Connection {
         let late_us = held_us + exponential_us(jitter_us, random);
         lost_us + late_us.min(detection_us(random) + jitter_us)
     }
+}
+
+/// Draws from an exponential distribution.
+pub(crate) fn exponential_us(mean_us: u64, random: &mut SeededRandom) -> u64 {
+    let uniform = (random.next_u64() | 1) as f64 / u64::MAX as f64;
+    (-uniform.ln() * mean_us as f64) as u64
 }
 
 #[cfg(test)]
@@ -175,14 +170,6 @@ mod tests {
             (0..10_000).filter(|ms| send(*ms) > Duration::from_millis(5)).count()
         };
         assert!((400..600).contains(&late(16)) && late(1) > 4000, "{} {}", late(16), late(1));
-    }
-
-    #[test]
-    fn a_rate_delays_later_messages_but_not_those_of_an_urgent_lane() {
-        let (mut connection, mut random) = connection(Path { bytes_per_second: Some(1000), ..PATH });
-        let arrivals =
-            [Lane::Bulk, Lane::Bulk, Lane::Control].map(|it| connection.send((it, 1), 100, at(0), &mut random));
-        assert_eq!(arrivals, [at(105), at(205), at(105)]);
     }
 
     #[test]

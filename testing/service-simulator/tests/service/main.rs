@@ -1,0 +1,57 @@
+//! Timeouts, retries, leases, sessions, watches and membership, with default settings in virtual time.
+
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+/// Runs each function with each engine, for at most ten virtual minutes.
+macro_rules! with_each_engine {
+    ($($test:ident),* $(,)?) => {$(
+        mod $test {
+            with_each_engine!(@tests $test raft paxos quepaxa);
+        }
+    )*};
+    (@tests $test:ident $($engine:ident)*) => {$(
+        #[test]
+        fn $engine() {
+            let test = async { runtime::time::timeout(600 * crate::SECOND, super::$test(stringify!($engine))).await };
+            runtime::simulation::run(1, test).expect("the test ends in time");
+        }
+    )*};
+}
+
+mod deadlines;
+mod leases;
+mod members;
+mod seeds;
+mod watches;
+
+use std::time::Duration;
+
+use consensus_api::NodeId;
+use kv_client::HttpClient;
+use runtime::time::sleep;
+use service_simulator::{Cluster, Port};
+
+const SECOND: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Starts three nodes, and returns their ids with the leader first.
+async fn start(engine: &str) -> (Cluster, [NodeId; 3]) {
+    let cluster = Cluster::of(engine, 3).await.unwrap();
+    let ids = leader_first(&cluster).await;
+    (cluster, ids)
+}
+
+async fn leader_first(cluster: &Cluster) -> [NodeId; 3] {
+    let leader = cluster.wait_for_leader().await.unwrap();
+    [2, 0, 1].map(|step| NodeId((leader.0 + step) % 3 + 1))
+}
+
+fn http(cluster: &Cluster, ids: &[NodeId]) -> HttpClient {
+    HttpClient::new(ids.iter().map(|id| cluster.address(*id, Port::Http))).unwrap()
+}
+
+async fn until(holds: impl AsyncFn() -> bool) {
+    while !holds().await {
+        sleep(SECOND / 20).await;
+    }
+}

@@ -1,0 +1,46 @@
+//! Random schedules. Sixteen consecutive seeds cover every fault.
+
+use std::ops::Range;
+
+use service_simulator::schedule::{ENGINES, run};
+
+fn pass(engine: &str, seeds: Range<u64>) {
+    for seed in seeds {
+        run(engine, seed, false).unwrap_or_else(|failure| panic!("{failure}"));
+    }
+}
+
+#[test]
+fn a_seed_repeats_every_step() {
+    for (seed, engine) in (0..16).zip(ENGINES.into_iter().cycle()) {
+        let first = run(engine, seed, false).unwrap_or_else(|failure| panic!("{failure}"));
+        assert!(first.operations > 100, "seed {seed} with {engine}: {first:?}");
+        assert_eq!(run(engine, seed, false), Ok(first), "seed {seed} with {engine}");
+    }
+}
+
+#[test]
+fn a_failure_names_the_command_that_replays_it() {
+    let failure = run("none", 7, false).unwrap_err();
+    assert!(failure.ends_with("cargo run --bin service-simulator -- --engine none --seeds 7 --trace"), "{failure}");
+}
+
+mod long {
+    #[test]
+    #[ignore = "long"]
+    fn raft_passes() {
+        super::pass("raft", 16..64);
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn paxos_passes() {
+        super::pass("paxos", 16..64);
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn quepaxa_passes() {
+        super::pass("quepaxa", 16..64);
+    }
+}
