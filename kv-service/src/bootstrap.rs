@@ -6,6 +6,7 @@ use consensus_api::{Limits, NodeId, StoreIdent};
 use kv_core::certificates::Certificates;
 use kv_core::memory::Share;
 use quorate::engine::EngineFactory;
+use quorate::store::SupervisedStore;
 use quorate::{Builder, Listening, Ready, Security, StartError};
 use tokio::sync::watch;
 use transport_quic::{HandshakeRejection, TransportLimits};
@@ -13,12 +14,15 @@ use transport_quic::{HandshakeRejection, TransportLimits};
 use crate::config::NodeConfig;
 use crate::error::ServiceError;
 use crate::join;
-use crate::node_store::NodeStore;
 
 /// Returns the builder of a node whose cluster was bootstrapped with `engine`.
 pub(crate) fn builder(config: &NodeConfig, engine: EngineFactory, certificates: &Certificates) -> Builder {
-    let security = Security::Loaded(Box::new(certificates.tls()));
-    let mut builder = Builder::new(config.node, engine, security)
+    builder_on(config, engine, Security::Loaded(Box::new(certificates.tls())).into())
+}
+
+/// Works like [`builder`], with any transport.
+pub(crate) fn builder_on(config: &NodeConfig, engine: EngineFactory, network: quorate::transport::Network) -> Builder {
+    let mut builder = Builder::new(config.node, engine, network)
         .listen(config.listen.to_string())
         .peers(config.peers.clone())
         .timing(config.timing.clone())
@@ -52,7 +56,7 @@ pub(crate) fn waiting_for(config: &NodeConfig) -> String {
 
 /// Resumes in the cluster that the node's store belongs to. If the store has no cluster yet, bootstraps or joins a
 /// cluster without a time limit. `waiting_for` receives the reason for waiting.
-pub(crate) async fn find_cluster<S: NodeStore>(
+pub(crate) async fn find_cluster<S: SupervisedStore>(
     config: &NodeConfig,
     ident: &StoreIdent,
     listening: Listening<S>,

@@ -34,7 +34,6 @@ mod node;
 mod node_store;
 mod peers;
 mod pods;
-mod replica_settings;
 mod restart;
 mod settings;
 mod snapshot_interval;
@@ -43,7 +42,7 @@ mod telemetry;
 mod users;
 
 pub use error::ServiceError;
-pub use replica_settings::ReplicaSettings;
+pub use node::hosted::{Host, HostedNode};
 
 /// Returns whether this build is too little optimised for measurements.
 pub fn is_development_build() -> bool {

@@ -13,6 +13,7 @@
 //! Until the last step, the node is live, and HTTP requests get a 503 that says what the node does or waits for. A
 //! leader that is asked to stop transfers leadership first.
 
+pub(crate) mod hosted;
 mod ports;
 mod repair;
 mod service;
@@ -91,18 +92,23 @@ async fn run_on<S: NodeStore>(mut config: NodeConfig) -> Result<(), ServiceError
         return node.stopped().await.map_err(stop_error);
     }
     log_start(&service, &ports);
-    let etcd_url = ports.etcd_address().map(|address| config.advertised_etcd(address));
-    let wants_vote = config.join.as_ref().is_some_and(|join| !join.learner);
     let mut outcome = Ok(());
     let stopping = async { outcome = until_stopped(&node, &service, pod.as_ref(), &mut stop).await };
     tokio::select! {
         () = ports.serve(service.clone(), stopping) => {}
-        () = service.run(wants_vote, etcd_url) => {}
+        () = run_tasks(&config, &ports, &service) => {}
         () = users::watch(&service, store.clone(), &transport) => {}
     }
     background.shutdown().await;
     node.replica().shutdown().await;
     outcome.and(node.stopped().await.map_err(stop_error))
+}
+
+/// Runs the background tasks of the service, forever.
+async fn run_tasks(config: &NodeConfig, ports: &Ports, service: &Service) {
+    let etcd_url = ports.etcd_address().map(|address| config.advertised_etcd(address));
+    let wants_vote = config.join.as_ref().is_some_and(|join| !join.learner);
+    service.run(wants_vote, etcd_url).await;
 }
 
 /// A node that belongs to a cluster, and has not started its engine yet.

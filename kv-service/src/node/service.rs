@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use consensus_api::{Ballot, ClusterId, Membership, StateMachine, StoreIdent};
+use consensus_api::{Ballot, ClusterId, Membership, StateMachine, StoreIdent, Tables};
 use kv_core::certificates::Certificates;
 use kv_core::memory::Share;
 use kv_core::metrics::{Counts, CountsSource};
@@ -31,23 +31,7 @@ pub(super) fn start<S: NodeStore>(
     progress: &watch::Sender<String>,
 ) -> Result<(Node, Arc<Service>), ServiceError> {
     let (settings, revisions) = (settings(config, store.ident(), ready.cluster())?, RevisionSignal::default());
-    let report = |IndexProgress { changes_read, keys }: IndexProgress| {
-        progress.send_replace(format!(
-            "this node is building the index of its {keys} keys, and has read {changes_read} changes; retry later"
-        ));
-    };
-    let mut machine = KvMachine::open_with_progress(store.tables(), &report)?;
-    progress.send_replace("this node is reading its log; retry later".to_owned());
-    let applied = machine.applied().map_err(KvError::from)?;
-    // Until the first entry is applied, a crash may have interrupted the bootstrap.
-    if applied.position.ballot == Ballot::ZERO {
-        let founders = applied.membership.map_or_else(|| Arc::new(ready.founders().clone()), |members| members.latest);
-        machine.bootstrap_at(founders.clone(), restored_unix_us(&founders))?;
-    }
-    machine.on_new_revision(Box::new(revisions.announcer()));
-    machine.limit_recent_changes(config.memory.bytes(Share::RecentChanges));
-    machine.cache_values(config.memory.bytes(Share::ValueCache));
-    history::configure(&mut machine, config);
+    let machine = open_machine(config, store.tables(), ready.founders(), &revisions, progress)?;
     let kv = machine.reader();
     let node = ready.start_with(machine)?;
     let peers =
@@ -67,7 +51,38 @@ pub(super) fn start<S: NodeStore>(
     Ok((node, Arc::new(Service::new(parts))))
 }
 
-fn settings(config: &NodeConfig, ident: StoreIdent, cluster_id: ClusterId) -> Result<Settings, ServiceError> {
+pub(super) fn open_machine(
+    config: &NodeConfig,
+    tables: Arc<impl Tables>,
+    founders: &Membership,
+    revisions: &RevisionSignal,
+    progress: &watch::Sender<String>,
+) -> Result<KvMachine, ServiceError> {
+    let report = |IndexProgress { changes_read, keys }: IndexProgress| {
+        progress.send_replace(format!(
+            "this node is building the index of its {keys} keys, and has read {changes_read} changes; retry later"
+        ));
+    };
+    let mut machine = KvMachine::open_with_progress(tables, &report)?;
+    progress.send_replace("this node is reading its log; retry later".to_owned());
+    let applied = machine.applied().map_err(KvError::from)?;
+    // Until the first entry is applied, a crash may have interrupted the bootstrap.
+    if applied.position.ballot == Ballot::ZERO {
+        let founders = applied.membership.map_or_else(|| Arc::new(founders.clone()), |members| members.latest);
+        machine.bootstrap_at(founders.clone(), restored_unix_us(&founders))?;
+    }
+    machine.on_new_revision(Box::new(revisions.announcer()));
+    machine.limit_recent_changes(config.memory.bytes(Share::RecentChanges));
+    machine.cache_values(config.memory.bytes(Share::ValueCache));
+    history::configure(&mut machine, config);
+    Ok(machine)
+}
+
+pub(super) fn settings(
+    config: &NodeConfig,
+    ident: StoreIdent,
+    cluster_id: ClusterId,
+) -> Result<Settings, ServiceError> {
     let (first_engine, engines) = (ident.owner.engine, engines::catalog());
     Ok(Settings {
         identity: Identity { cluster_id, first_engine, node: config.node, store: ident.store },

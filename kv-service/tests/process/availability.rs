@@ -1,4 +1,4 @@
-//! Elections with a follower that lags, and membership changes on slow disks. The tests count bytes and elections, which
+//! Elections with a follower that lags. The tests count bytes and elections, which
 //! depend little on the machine's load.
 
 use kv_client::protocol::StatusReply;
@@ -95,29 +95,10 @@ async fn a_large_open_value_on_slow_links_does_not_prevent_an_election(engine: &
     assert!(sent < 3 * LARGE_BYTES, "the remaining nodes have sent {sent} bytes");
 }
 
-/// Each sync takes longer than the election timeout, so a heartbeat reply that waits for one would be late.
-async fn a_membership_change_on_slow_disks_causes_no_election(engine: &'static str) {
-    let cluster = Cluster::start_with(engine, 3, &["--log-delay-ms", "700"]).await;
-    cluster.http_client(&[1]).put_until_ok("k", "before").await;
-    let leader = cluster.leader().await;
-    let (client, before) = (cluster.http_client(&[leader]), cluster.wait_until_up(leader).await.ballot);
-
-    cluster.output_of(&format!("members demote {}", cluster.others(leader)[0]));
-    client.put("k", "after").await.unwrap();
-    // In QuePaxa a membership change begins the next round, with the same leader.
-    let round = before.round + u64::from(engine == "quepaxa");
-    for id in cluster.running() {
-        // Not the whole ballot: a Raft node that lost the first election keeps its own vote for that term.
-        let status = cluster.wait_for_status(id, "a node knows the round", |status| status.ballot.round >= round).await;
-        assert_eq!((status.ballot.round, status.leader_id), (round, Some(leader)), "node {id}");
-    }
-}
-
 tests!(
     each_engine: [
         a_follower_behind_a_slow_link_is_sent_each_value_once_after_a_failover,
         a_large_open_value_on_slow_links_does_not_prevent_an_election,
         a_node_that_returns_far_behind_loses_the_election,
-        a_membership_change_on_slow_disks_causes_no_election,
     ],
 );

@@ -27,13 +27,16 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
     // Compiles within a minute, because many users compile it first.
     ("examples", &["consensus-api", "engine-raft", "engine-multipaxos", "replica", "memory"], &["rocksdb", "quinn"]),
     ("storage-rocks", &["consensus-api", "power-loss"], &["power-loss"]),
+    ("runtime", &["consensus-api"], &["rocksdb", "quinn", "hyper", "rand"]),
+    ("kv-hyper", &["runtime"], &["rocksdb", "quinn"]),
     ("memory", &["consensus-api"], &["rocksdb", "quinn"]),
     ("transport-quic", &["consensus-api"], &["rocksdb"]),
-    ("replica", &["consensus-api", "memory"], &["rocksdb", "quinn", "kv-machine", "memory"]),
+    ("replica", &["runtime", "consensus-api", "memory"], &["rocksdb", "quinn", "kv-machine", "memory"]),
     ("metrics", &["consensus-api", "replica", "transport-quic"], &["rocksdb"]),
     (
         "quorate",
         &[
+            "runtime",
             "metrics",
             "consensus-api",
             "engine-core",
@@ -51,30 +54,49 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
     ("embedding", &["quorate"], &["kv-api", "axum", "hyper", "tikv-jemallocator"]),
     ("kv-api", &["consensus-api"], &["tokio", "rocksdb", "quinn"]),
     ("kv-machine", &["consensus-api", "kv-api", "memory"], &["tokio", "rocksdb", "quinn", "memory"]),
-    ("kv-client", &["consensus-api", "kv-api"], &["rocksdb", "quinn", "axum", "kv-machine"]),
+    ("kv-client", &["runtime", "kv-hyper", "consensus-api", "kv-api"], &["rocksdb", "quinn", "axum", "kv-machine"]),
     ("etcd-proto", &[], &["rocksdb", "quinn", "axum", "hyper"]),
     // The core knows no client protocol and no store. Front ends do not know each other.
     (
         "kv-core",
-        &["consensus-api", "kv-api", "kv-machine", "replica", "memory", "metrics", "transport-quic"],
+        &["runtime", "consensus-api", "kv-api", "kv-machine", "replica", "memory", "metrics", "transport-quic"],
         &["rocksdb", "axum", "hyper", "tonic", "kv-client"],
     ),
     (
         "kv-server",
-        &["consensus-api", "kv-api", "kv-client", "kv-core", "kv-machine", "replica", "transport-quic"],
+        &[
+            "runtime",
+            "kv-hyper",
+            "consensus-api",
+            "kv-api",
+            "kv-client",
+            "kv-core",
+            "kv-machine",
+            "replica",
+            "transport-quic",
+        ],
         &["rocksdb", "tonic", "etcd-api", "kv-client"],
     ),
     (
         "etcd-api",
-        &["consensus-api", "etcd-proto", "kv-api", "kv-core", "kv-machine", "transport-quic"],
+        &["runtime", "kv-hyper", "consensus-api", "etcd-proto", "kv-api", "kv-core", "kv-machine", "transport-quic"],
         &["rocksdb", "axum", "kv-server", "kv-client"],
     ),
     (
         "kv-cli",
-        &["consensus-api", "etcd-proto", "kv-api", "kv-client", "linearizability", "transport-quic", "kv-relay"],
+        &[
+            "runtime",
+            "consensus-api",
+            "etcd-proto",
+            "kv-api",
+            "kv-client",
+            "linearizability",
+            "transport-quic",
+            "kv-relay",
+        ],
         &["rocksdb", "axum", "kv-core", "kv-machine"],
     ),
-    ("kv-relay", &[], &["rocksdb", "quinn"]),
+    ("kv-relay", &["runtime"], &["rocksdb", "quinn"]),
     ("power-loss", &[], &["tokio", "rocksdb", "quinn"]),
     ("linearizability", &["consensus-api"], &["tokio", "rocksdb", "quinn"]),
     // It knows the service only as a program. `power-loss` would replace `write` and `fsync` in the benchmarks.
@@ -101,7 +123,18 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
     ("scenario", &["kv-relay"], &["rocksdb", "quinn", "simulator"]),
     (
         "kv-simulation",
-        &["consensus-api", "kv-api", "kv-cli", "kv-relay", "kv-service", "replica", "scenario", "simulator"],
+        &[
+            "consensus-api",
+            "kv-api",
+            "kv-cli",
+            "kv-relay",
+            "kv-service",
+            "quorate",
+            "replica",
+            "runtime",
+            "scenario",
+            "service-simulator",
+        ],
         &["raft", "omnipaxos"],
     ),
     (
@@ -129,6 +162,7 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
     (
         "kv-service",
         &[
+            "runtime",
             "consensus-api",
             "memory",
             "storage-rocks",
@@ -154,7 +188,7 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
 /// The tests of every crate may depend on these crates.
 const FOR_ALL_TESTS: [&str; 2] = ["engine-core", "testkit"];
 /// May depend on every crate.
-const UNRESTRICTED: [&str; 4] = ["benches", "fuzz-targets", "kv-engines", "soak"];
+const UNRESTRICTED: [&str; 5] = ["service-simulator", "benches", "fuzz-targets", "kv-engines", "soak"];
 
 /// Returns the name of a package without the prefix that the library's packages have.
 fn short(package: &str) -> &str {
@@ -213,15 +247,23 @@ fn linked_crates<'a>(metadata: &'a Metadata, package: &'a Package) -> BTreeSet<&
 /// Asserts that no source file of these crates has any of these words, except in tests.
 #[track_caller]
 fn assert_no_words(folders: &[&str], words: &[&str]) {
+    for_each_source(folders, |path, code| {
+        assert_eq!(words.iter().find(|word| code.contains(**word)), None, "in {}", path.display())
+    });
+}
+
+/// Passes the source files of these crates to `check`, without their modules of tests.
+fn for_each_source(folders: &[&str], check: impl Fn(&Path, &str)) {
     let mut waiting: Vec<PathBuf> = folders.iter().map(|folder| root().join(folder).join("src")).collect();
     while let Some(path) = waiting.pop() {
         if path.is_dir() {
             waiting.extend(std::fs::read_dir(path).unwrap().map(|item| item.unwrap().path()));
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             let text = std::fs::read_to_string(&path).unwrap();
-            let code = text.split("#[cfg(test)]").next().unwrap();
-            let found = words.iter().find(|word| code.contains(**word));
-            assert_eq!(found, None, "in {}", path.display());
+            check(
+                &path,
+                text.split("#[cfg(test)]\n#[allow").next().unwrap().split("#[cfg(test)]\nmod tests {").next().unwrap(),
+            );
         }
     }
 }
@@ -238,4 +280,20 @@ fn engines_use_no_clock_disk_socket_or_randomness() {
         ["std::time::Instant", "SystemTime", "std::fs", "std::net", "std::thread", "HashMap", "HashSet", "tokio::"];
     assert_no_words(&["crates/engine-core", "engine-raft", "engine-multipaxos", "examples/engine-fixed"], &words);
     assert_no_words(&["engine-quepaxa", "examples/engine-raft-rs", "examples/engine-omnipaxos"], &words);
+}
+
+/// tokio's timers and tasks panic in a simulation. A `select!` without an order would silently change the run of a seed.
+#[test]
+fn code_that_runs_in_virtual_time_has_no_random_select() {
+    for_each_source(
+        &["crates/replica", "quorate", "kv/core", "kv/server", "kv/etcd-api", "kv/client"],
+        |path, code| {
+            let is_test = path.strip_prefix(root()).unwrap().to_string_lossy().contains("tests");
+            assert!(
+                is_test || code.matches("select! {").count() == code.matches("biased;").count(),
+                "in {}",
+                path.display()
+            );
+        },
+    );
 }

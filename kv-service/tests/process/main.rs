@@ -102,11 +102,9 @@ mod quota;
 mod released_data;
 mod rolling_restart;
 mod salvage;
-mod sessions;
 mod signals;
 mod switch;
 mod two_clusters;
-mod watch_cut_off;
 mod web_page;
 mod write_quorum;
 

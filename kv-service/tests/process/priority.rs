@@ -1,4 +1,4 @@
-//! `members priority`.
+//! The command `members priority`. The service simulator tests its effect with each engine.
 
 use crate::cli::run;
 use crate::harness::{Cluster, QUICK_ELECTIONS};
@@ -20,4 +20,4 @@ async fn leadership_moves_to_the_preferred_node_and_returns_after_its_restart(en
     assert_eq!(cluster.http_client(&[preferred]).get("k").await.unwrap().as_deref(), Some("v"));
 }
 
-tests!(each_engine: [leadership_moves_to_the_preferred_node_and_returns_after_its_restart]);
+tests!(paxos: [leadership_moves_to_the_preferred_node_and_returns_after_its_restart]);

@@ -21,6 +21,7 @@ mod permissions;
 mod principal;
 mod removed_nodes;
 mod revocation;
+mod ticket;
 mod token_name;
 
 use std::sync::Arc;

@@ -22,6 +22,7 @@ pub mod admin;
 pub mod auth;
 mod backend;
 pub mod certificates;
+pub mod deadline;
 mod error;
 pub mod fairness;
 mod limit;

@@ -62,6 +62,8 @@ pub struct Accepted {
     pub stream: Box<dyn Stream>,
     /// The client's address and certificate.
     pub caller: Caller,
+    /// The protocol that TLS has negotiated. It is empty if there is none.
+    pub alpn: Vec<u8>,
     /// The connection's entry in the connection limits. Register each request with [`Connection::begin_request`].
     pub counted: Arc<Connection>,
     /// A receiver that is notified when the server stops. The server waits up to five seconds for it to be dropped.
@@ -278,6 +280,6 @@ async fn serve_connection(
         accepted = runtime::time::timeout(SILENCE_MAX, tls.accept(stream)) => accepted.ok().flatten(),
         _ = stopped.changed() => None,
     };
-    let Some((stream, caller)) = accepted else { return };
-    handler(Accepted { stream, caller, counted, stopped }).await;
+    let Some((stream, caller, alpn)) = accepted else { return };
+    handler(Accepted { stream, caller, alpn, counted, stopped }).await;
 }

@@ -14,6 +14,7 @@
 //! A [`Subscription`] serves many watches in pages of whole revisions, as etcd's API requires. A [`Watcher`] is a
 //! single watch with its own subscription, and its pages may end within a revision.
 
+mod connection;
 mod contact;
 mod feed;
 mod pages;
@@ -42,16 +43,19 @@ use feed::Feed;
 use pages::Pages;
 use source::Source;
 
+pub use connection::{WATCH_CONNECTIONS_MAX, WatchConnection, WatchSlot};
 pub use feed::Turn;
 pub use pages::Encoder;
 pub use recent::{Cursor, PAGE_BYTES_MAX, PAGE_EVENTS_MAX, Page};
 pub use source::RevisionSignal;
 pub use subscription::Subscription;
-pub use watcher::{WATCHERS_MAX, Watcher};
+pub use watcher::Watcher;
 
 /// How long a watch waits for memory before its client is told to use another node. This is longer than the front ends
 /// wait for a client that reads nothing (up to 30 s), so that such clients are disconnected first.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(40);
+
+const TOO_MANY_WATCHERS: &str = "this node has no memory for another watch; end some, or raise --memory-mb";
 
 /// Starts watches, and holds the state that all watches of a node share.
 pub struct Watches {
@@ -60,10 +64,12 @@ pub struct Watches {
     /// The subscriptions own the feed, so a node without watches reads no events.
     feed: Mutex<Weak<Feed>>,
     count: Arc<AtomicUsize>,
-    watcher_slots: Arc<Semaphore>,
-    watchers_of_users: AccountLimits,
+    connections: Arc<Semaphore>,
+    connections_of_users: AccountLimits,
     pages: Pages,
     memory: MemoryPool,
+    /// The part of `memory` that watchers may take. The rest suffices for the largest page.
+    watcher_memory: MemoryPool,
 }
 
 /// Counts one watch in the node's metrics until it is dropped.
@@ -89,9 +95,10 @@ impl Watches {
             auth,
             feed: Mutex::default(),
             count: Arc::default(),
-            watcher_slots: Arc::new(Semaphore::new(WATCHERS_MAX)),
-            watchers_of_users: AccountLimits::new(WATCHERS_MAX),
+            connections: Arc::new(Semaphore::new(WATCH_CONNECTIONS_MAX)),
+            connections_of_users: AccountLimits::new(WATCH_CONNECTIONS_MAX),
             pages: Pages::default(),
+            watcher_memory: MemoryPool::new(memory.capacity_bytes() / 4 * 3, TOO_MANY_WATCHERS),
             memory,
         }
     }
@@ -118,6 +125,16 @@ impl Watches {
     /// [`Error::Stopping`] if the node is stopping; [`Error::Partitioned`] if it has lost contact with the leader.
     pub async fn wait_for_revision(&self, revision: u64) -> Result<(), Error> {
         self.source.wait_for_revision(revision).await
+    }
+
+    /// Completes once this node lags by more than the request timeout, although it may still apply entries.
+    pub async fn wait_until_lagging(&self) {
+        loop {
+            runtime::time::sleep(self.source.backend.settings.request_timeout).await;
+            if self.source.reader.shared_barrier().await.is_err_and(|error| error.code().is_node_failure()) {
+                return;
+            }
+        }
     }
 
     /// Reserves memory for a page that exceeds [`PAGE_BYTES_MAX`], without waiting. Returns `None` if the memory is not

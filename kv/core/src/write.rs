@@ -12,6 +12,7 @@
 
 mod admission;
 mod batcher;
+mod deadline;
 mod import;
 mod mvcc;
 mod node_session;
@@ -41,6 +42,7 @@ use queue::WriteQueue;
 
 pub use admission::Admitted;
 pub use batcher::{Batcher, WriteBatch};
+pub use deadline::Deadline;
 pub use kv_machine::{SESSION_REPLIES_MAX, SESSION_TTL_MS_DEFAULT};
 pub use mvcc::MvccWriter;
 
@@ -70,6 +72,11 @@ impl Writer {
             queue: WriteQueue::proposing_once(),
             rejection_logged_at: Mutex::default(),
         }
+    }
+
+    /// Returns the size in bytes up to which requests should share an entry. It shrinks under overload.
+    pub fn batch_bytes_max(&self) -> usize {
+        self.backend.log.batch_bytes_max()
     }
 
     /// Proposes the authorized requests as one entry, and returns a reply or a denial for each request, in order. An
@@ -136,7 +143,7 @@ impl Writer {
     /// Proposes a batch that `users` have authorized. Returns `None` if the users have changed and nothing was applied.
     async fn propose(&self, users: &AuthState, batch: &Batch, timeout: Duration) -> Result<Option<Vec<Reply>>, Error> {
         let entry = users.encode_batch(batch);
-        let reply = if renewal::only_renews(batch) {
+        let reply = if renewal::is_urgent(batch) {
             self.backend.propose_with_early_reply(entry, timeout).await?
         } else {
             self.backend.propose(entry, timeout).await?

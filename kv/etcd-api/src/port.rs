@@ -10,6 +10,7 @@ mod filtered_socket;
 mod frames;
 mod metrics;
 mod starting;
+mod timeout;
 mod unsent;
 
 use std::convert::Infallible;
@@ -39,6 +40,7 @@ use kv_core::{BoxError, Service};
 use kv_hyper::HyperRuntime;
 use parking_lot::Mutex;
 use runtime::task::{AbortOnDrop, JoinHandle};
+use runtime::time::Instant;
 use tokio::sync::watch;
 use tonic::Status;
 use tonic::body::Body;
@@ -132,6 +134,7 @@ struct KnownSender {
 struct PreparedCall {
     operation: Option<Operation>,
     is_http2: bool,
+    deadline: Option<Instant>,
     sender: Arc<Client>,
     request: CheckedRequest,
 }
@@ -159,7 +162,7 @@ fn protocols() -> auto::Builder<HyperRuntime> {
     builder
 }
 
-async fn serve(context: Arc<Context>, Accepted { stream, caller, counted, mut stopped }: Accepted) {
+async fn serve(context: Arc<Context>, Accepted { stream, caller, counted, mut stopped, .. }: Accepted) {
     let stream = BatchingSocket::new(FilteredSocket::new(stream), &LARGE_BATCHES);
     let state = Arc::new(ConnectionState {
         context,
@@ -201,22 +204,25 @@ impl ConnectionState {
     fn admit(&self, mut request: Request<Incoming>) -> PreparedCall {
         let operation = metrics::operation(request.uri().path());
         let is_http2 = request.version() == Version::HTTP_2;
+        let deadline = timeout::deadline(request.headers());
         let sender = self.sender(token_in(request.headers()));
         let request = match self.begin(&mut request, &sender) {
             Ok(busy) => CheckedRequest::Admitted(Routed::from(request.map(Body::new)), busy),
             Err(status) => CheckedRequest::Rejected(Box::new((request, status))),
         };
-        PreparedCall { operation, is_http2, sender, request }
+        PreparedCall { operation, is_http2, deadline, sender, request }
     }
 
     async fn respond(
         self: Arc<Self>,
-        PreparedCall { operation, is_http2, sender, request }: PreparedCall,
+        PreparedCall { operation, is_http2, deadline, sender, request }: PreparedCall,
     ) -> Result<Response<impl hyper::body::Body<Data = Bytes, Error = BoxError>>, Infallible> {
         let Context { api, store, .. } = &*self.context;
         let timer = operation.map(|it| store.service.metrics().start_timer(Interface::Etcd, it));
         let (response, busy) = match request {
-            CheckedRequest::Admitted(request, busy) => (api.call(request, sender).await, busy),
+            CheckedRequest::Admitted(request, busy) => {
+                (kv_core::deadline::scope(deadline, pin!(api.call(request, sender))).await, busy)
+            }
             CheckedRequest::Rejected(rejected) => {
                 let (request, status) = *rejected;
                 (server::rejection(&request, status), self.counted.begin_anonymous_request())

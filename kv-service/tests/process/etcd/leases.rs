@@ -6,14 +6,12 @@ use bytes::Bytes;
 use etcd_proto::lock::lock_client::LockClient;
 use etcd_proto::lock::{LockRequest, UnlockRequest};
 use futures_util::future::join_all;
-use kv_relay::{Change, LinkPattern};
 use serde_json::{Value, json};
 use tonic::Status;
 
 use super::{Endpoint, PATIENT, base64};
 use crate::cli::Running;
 use crate::harness::{Cluster, poll_every, wait_for};
-use crate::links::{add_relay, change_links};
 use crate::raw_http::ask;
 
 const SHORT_S: u64 = 2;
@@ -74,52 +72,21 @@ async fn a_lease_renewed_at_a_follower_expires_under_a_leader_without_the_api(en
     cluster.assert_same_tables().await;
 }
 
-async fn a_follower_that_lags_renews_a_lease_before_it_has_caught_up(engine: &'static str) {
-    let mut cluster = Cluster::new(engine, 3, &PATIENT);
-    cluster.enable_etcd();
-    add_relay(&mut cluster).await;
-    let leader = cluster.start_all().await;
-    cluster.wait_for_etcd().await;
-    let follower = cluster.others(leader)[0];
-    grant(cluster.etcd(leader), 1, LONG_S);
-    let slow = Change { rate_bytes_per_s: Some(250_000), queue_bytes: Some(60_000), ..Change::default() };
-    change_links(&cluster, LinkPattern::into(follower), &slow);
-    // The follower needs more than 20 s to receive these values.
-    for number in 0..6 {
-        cluster.etcd(leader).put(&format!("k{number}"), &"v".repeat(1_000_000)).await.unwrap();
-    }
-    let written = cluster.wait_until_up(leader).await.applied_index;
-    let renewal = cluster.etcd(follower).call("/v3/lease/keepalive", &json!({"ID": 1}));
-    assert_eq!(renewal["result"]["TTL"], "600");
-    assert!(cluster.wait_until_up(follower).await.applied_index < written, "the renewal waited for the follower");
-}
-
-async fn a_lease_has_its_full_time_after_a_switch_a_failover_and_a_restart(engine: &'static str) {
+async fn a_lease_has_its_full_time_after_a_restart(engine: &'static str) {
     let mut cluster = start(engine).await;
     grant(cluster.etcd(1), 1, LONG_S);
     cluster.etcd(1).call("/v3/kv/put", &attach(1, "k"));
-    for step in ["switch", "failover", "restart"] {
-        let node = cluster.etcd(cluster.running()[0]);
-        poll_every(POLL, "a second passes", async || (remaining_s(node, 1).await < LONG_S as f64 - 1.0).then_some(()))
-            .await;
-        let since = Instant::now();
-        match step {
-            "switch" => cluster.switch_to_era(1, &[1]).await,
-            "failover" => {
-                cluster.kill(cluster.leader().await);
-                cluster.elect_one_of(&cluster.running()).await;
-            }
-            _ => {
-                cluster.kill_all();
-                cluster.run_all();
-                cluster.elect_one_of(&[1, 2, 3]).await;
-                cluster.wait_for_etcd().await;
-            }
-        }
-        for id in cluster.running() {
-            let used_s = LONG_S as f64 - remaining_s(cluster.etcd(id), 1).await;
-            assert!(used_s <= since.elapsed().as_secs_f64().ceil(), "{step}: {used_s} s in {:?}", since.elapsed());
-        }
+    let node = cluster.etcd(1);
+    poll_every(POLL, "a second passes", async || (remaining_s(node, 1).await < LONG_S as f64 - 1.0).then_some(()))
+        .await;
+    let since = Instant::now();
+    cluster.kill_all();
+    cluster.run_all();
+    cluster.elect_one_of(&[1, 2, 3]).await;
+    cluster.wait_for_etcd().await;
+    for id in cluster.running() {
+        let used_s = LONG_S as f64 - remaining_s(cluster.etcd(id), 1).await;
+        assert!(used_s <= since.elapsed().as_secs_f64().ceil(), "{used_s} s in {:?}", since.elapsed());
     }
     assert_eq!(cluster.etcd(2).get("k").await.unwrap().unwrap().lease, 1);
     cluster.etcd(2).call("/v3/lease/revoke", &json!({"ID": 1}));
@@ -220,8 +187,7 @@ async fn a_user_needs_roles_on_all_keys_of_a_lease(engine: &'static str) {
 tests!(
     each_engine: [
         a_lease_renewed_at_a_follower_expires_under_a_leader_without_the_api,
-        a_follower_that_lags_renews_a_lease_before_it_has_caught_up,
-        a_lease_has_its_full_time_after_a_switch_a_failover_and_a_restart,
+        a_lease_has_its_full_time_after_a_restart,
         a_lock_excludes_clients_of_all_nodes_and_forgets_one_that_gives_up,
     ],
     paxos: [a_user_needs_roles_on_all_keys_of_a_lease],

@@ -76,19 +76,28 @@ pub(super) fn fingerprint(stored: &PasswordHash) -> Digest {
 
 fn issue(tls: &NodeTls, user: &str, stored: &PasswordHash) -> Result<Secret, TransportError> {
     let claim = format!("{}.{}", token_name::encode(user), BASE64.encode(fingerprint(stored)));
-    let NodeSignature { bytes, chain } = tls.sign(claim.as_bytes())?;
-    let parts: Vec<String> = [bytes].into_iter().chain(chain).map(|part| BASE64.encode(part)).collect();
-    Ok(Secret(format!("{claim}:{}", parts.join("."))))
+    Ok(Secret(format!("{claim}:{}", sign(tls, claim.as_bytes())?)))
+}
+
+/// Returns this node's signature and its certificates as text.
+pub(super) fn sign(tls: &NodeTls, claim: &[u8]) -> Result<String, TransportError> {
+    let NodeSignature { bytes, chain } = tls.sign(claim)?;
+    Ok(Vec::from_iter([bytes].into_iter().chain(chain).map(|part| BASE64.encode(part))).join("."))
 }
 
 /// Returns the fingerprint in a login token, if a node has signed it.
 pub(super) fn verify(certificates: &Certificates, token: &str) -> Option<Vec<u8>> {
     let (claim, proof) = token.split_once(':')?;
     let fingerprint = BASE64.decode(claim.split_once('.')?.1).ok()?;
+    is_signed(certificates, claim.as_bytes(), proof).then_some(fingerprint)
+}
+
+/// Returns whether `proof` is the result of [`sign`] at a node of this cluster.
+pub(super) fn is_signed(certificates: &Certificates, claim: &[u8], proof: &str) -> bool {
     let mut parts = proof.splitn(1 + CHAIN_MAX, '.').map(|part| BASE64.decode(part).ok());
-    let signature = NodeSignature { bytes: parts.next()??, chain: parts.collect::<Option<_>>()? };
+    let Some((bytes, chain)) = parts.next().flatten().zip(parts.collect()) else { return false };
     let members = certificates.member_addresses();
-    certificates.current().node.is_signed_by_a_node(claim.as_bytes(), &signature, &members).then_some(fingerprint)
+    certificates.current().node.is_signed_by_a_node(claim, &NodeSignature { bytes, chain }, &members)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Hashes passwords, one at a time on a blocking thread, and caches the correct passwords.
 //!
 //! ```text
-//!   request ─▶ queue of its address ─▶ cache ─ miss ─▶ queue of the node ─▶ PBKDF2 ─ right ─▶ cache
+//!   request ─▶ queue of its address ─▶ cache, ticket ─ miss ─▶ queue of the node ─▶ PBKDF2 ─ right ─▶ cache
 //! ```
 //!
 //! A cache miss blocks the client's address for the duration of one hash, even if the client disconnects. Otherwise an
@@ -68,6 +68,16 @@ async fn wait_for_turn(queue: Queue) -> Result<OwnedMutexGuard<()>, AuthError> {
     runtime::time::timeout(QUEUE_TIMEOUT, queue.lock_owned()).await.map_err(|_| AuthError::Busy)
 }
 
+/// Caches the HMAC of a correct password under its stored hash.
+fn remember(verified: &RwLock<HashMap<[u8; 32], Verified>>, state: &AuthState, hash: [u8; 32], tag: hmac::Tag) {
+    let mut verified = verified.write();
+    if verified.len() >= super::changes::USERS_MAX {
+        let current = state.users.values().filter_map(|user| user.password);
+        *verified = current.filter_map(|stored| verified.remove_entry(&stored.hash)).collect();
+    }
+    verified.entry(hash).or_insert_with(|| Verified { tag, addresses: VecDeque::new() }).tag = tag;
+}
+
 pub(super) struct Passwords {
     /// An HMAC key that is random in each process.
     key: hmac::Key,
@@ -102,7 +112,14 @@ impl Passwords {
         let own_queue = self.own_queue(&stored, address);
         let is_known = own_queue.is_some();
         let turn = wait_for_turn(own_queue.unwrap_or_else(|| self.shared_queue(address))).await?;
-        if self.is_remembered(&stored, password) || self.compare(turn, stored, password, state).await? {
+        let has_ticket = || {
+            let is_valid = principal.ticket.as_ref().is_some_and(|ticket| ticket.proves(&stored, password));
+            if is_valid {
+                remember(&self.verified, state, stored.hash, hmac::sign(&self.key, password.0.as_bytes()));
+            }
+            is_valid
+        };
+        if self.is_remembered(&stored, password) || has_ticket() || self.compare(turn, stored, password, state).await? {
             principal.set_matched(stored);
             if !is_known {
                 self.add_own_queue(&stored, address);
@@ -147,12 +164,7 @@ impl Passwords {
         self.run(turn, move || {
             let is_right = pbkdf2::verify(PBKDF2_HMAC_SHA256, iterations, &salt, password.0.as_bytes(), &hash).is_ok();
             if is_right {
-                let mut verified = verified.write();
-                if verified.len() >= super::changes::USERS_MAX {
-                    let current = state.users.values().filter_map(|user| user.password);
-                    *verified = current.filter_map(|stored| verified.remove_entry(&stored.hash)).collect();
-                }
-                verified.entry(hash).or_insert_with(|| Verified { tag, addresses: VecDeque::new() }).tag = tag;
+                remember(&verified, &state, hash, tag);
             }
             is_right
         })

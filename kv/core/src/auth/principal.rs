@@ -11,6 +11,7 @@ use ring::digest::{SHA256, digest};
 use transport_quic::{CertificateHolder, CertificateRole};
 
 use super::login;
+use super::ticket::Ticket;
 use super::token_name::{self, user_in};
 use crate::auth::Caller;
 use crate::certificates::Certificates;
@@ -29,6 +30,7 @@ pub struct Principal {
     matched: Mutex<Option<PasswordHash>>,
     /// The fingerprint from a login token with a valid signature.
     fingerprint: Option<Vec<u8>>,
+    pub(super) ticket: Option<Ticket>,
 }
 
 /// An authenticated identity.
@@ -43,7 +45,7 @@ impl Principal {
     /// Creates a principal without verifying its credentials. If there are credentials, they take precedence over the
     /// client's certificate.
     pub fn new(caller: Caller, credentials: Option<Credentials>) -> Principal {
-        Principal { caller, credentials, matched: Mutex::default(), fingerprint: None }
+        Principal { caller, credentials, matched: Mutex::default(), fingerprint: None, ticket: None }
     }
 
     /// Creates a principal from a user's token or a login token. The signature of a login token is verified here.

@@ -42,7 +42,7 @@ impl SharedBarrier {
     pub(crate) async fn pass(self: &Arc<Self>, timeout: Duration) -> Result<(), Error> {
         let Ok(_slot) = self.slots.try_acquire() else {
             Limit::Reads.report();
-            return Err(Error::Busy("too many reads wait for a quorum; retry later"));
+            return Err(Error::Busy("too many reads wait for a quorum; retry in a second"));
         };
         let (outcome, passed) = oneshot::channel();
         let is_first = {

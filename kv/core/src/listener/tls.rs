@@ -52,7 +52,7 @@ impl std::fmt::Debug for TlsPolicy {
 impl TlsPolicy {
     /// Waits for the first byte, and performs the TLS handshake if that byte starts one. Returns `None` if the
     /// connection is closed or rejected. The caller sets a timeout.
-    pub(super) async fn accept(&self, mut stream: TcpStream) -> Option<(Box<dyn Stream>, Caller)> {
+    pub(super) async fn accept(&self, mut stream: TcpStream) -> Option<(Box<dyn Stream>, Caller, Vec<u8>)> {
         let address = stream.peer_addr().ok()?.ip().to_canonical();
         let mut first = [0];
         stream.peek(&mut first).await.ok().filter(|read| *read == 1)?;
@@ -64,7 +64,11 @@ impl TlsPolicy {
                 return None;
             }
             _ => {
-                return Some((Box::new(stream), Caller { address, certificate: None, is_encrypted: false }));
+                return Some((
+                    Box::new(stream),
+                    Caller { address, certificate: None, is_encrypted: false },
+                    Vec::new(),
+                ));
             }
         };
         let loaded = certificates.current();
@@ -78,7 +82,8 @@ impl TlsPolicy {
             Ok(stream) => {
                 let verified = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
                 let certificate = verified.and_then(|der| loaded.node.holder_of(der, &certificates.member_addresses()));
-                Some((Box::new(stream), Caller { address, certificate, is_encrypted: true }))
+                let alpn = stream.get_ref().1.alpn_protocol().unwrap_or_default().to_vec();
+                Some((Box::new(stream), Caller { address, certificate, is_encrypted: true }, alpn))
             }
             Err((error, mut stream)) => {
                 tracing::debug!(%address, ?error, "TLS handshake failed");

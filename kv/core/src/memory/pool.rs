@@ -11,7 +11,7 @@ use crate::fairness::{Account, AccountLimits};
 use crate::limit::Limit;
 
 const ACCOUNT_EXHAUSTED: Error =
-    Error::Busy("this user's requests take as much of the node's memory as they may; retry later");
+    Error::Busy("this user's requests take as much of the node's memory as they may; retry in a second");
 
 /// A budget of bytes that tasks can reserve. Clones share the budget.
 ///

@@ -57,7 +57,7 @@ impl ReadQueue {
         let mut state = self.0.state.lock();
         if state.waiting.len() == WAITING_MAX {
             Limit::Reads.report();
-            return Err(Error::Busy("too many reads wait for the disk; retry later"));
+            return Err(Error::Busy("too many reads wait for the disk; retry in a second"));
         }
         let begins_batch = state.waiting.len().is_multiple_of(self.0.batch_max);
         state.waiting.push_back(read);

@@ -34,9 +34,26 @@ impl Contact {
 
     /// Checks periodically that the node is in contact with the leader, and returns the error once it is not.
     pub(super) async fn lost(&self) -> Error {
-        loop {
+        let error = loop {
             runtime::time::sleep(self.interval()).await;
-            if let Err(error) = self.check().await {
+            tokio::select! {
+            biased;
+            checked = self.check() => if let Err(error) = checked { return error },
+            error = self.isolated() => break Error::Partitioned(Box::new(error)), }
+        };
+        // A watch that resumes here is sent on at once. A running check will record its own outcome.
+        if let Ok(mut last) = self.last.try_lock() {
+            *last = Some((Instant::now(), Err(error.clone())));
+        }
+        error
+    }
+
+    /// Completes once the node has no leader, and is connected to too few voters to get one. A read need not time out then.
+    async fn isolated(&self) -> Error {
+        loop {
+            runtime::time::sleep(INTERVAL_MIN).await;
+            let engine = self.backend.log.status().engine;
+            if let (None, Err(error)) = (engine.leader, self.backend.check_quorum(&engine)) {
                 return error;
             }
         }

@@ -3,7 +3,7 @@
 //! Clients may read slowly or not at all, and one change may be as large as 1.5 MiB. Therefore:
 //! - A page is read and encoded once for all watchers of the same range at the same position. It is freed when the last
 //!   client has taken it.
-//! - A page holds at most [`PAGE_BYTES_MAX`] of changes, and the number of watchers is limited. So slow readers of
+//! - A page holds at most [`PAGE_BYTES_MAX`] of changes, and few watchers hold a page. So slow readers of
 //!   small changes never block other readers.
 //! - A larger change gets a page of its own, which is reserved from the memory pool for watches. A watcher waits for
 //!   that memory before it reads the change. The servers disconnect clients that read nothing, which frees memory

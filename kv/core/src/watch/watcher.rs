@@ -7,21 +7,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_api::protocol::ErrorCode;
 use kv_api::{KeyRange, WatchPosition};
 use runtime::time::{Instant, sleep_until};
 use tokio::sync::OwnedSemaphorePermit;
 
+use super::WatchSlot;
 use super::feed::PROGRESS_BYTES;
 use super::pages::{Encoder, PageKey, SharedPage};
 use super::{CountedWatch, Cursor, Subscription, Watches};
 use crate::auth::{Need, Principal};
 use crate::error::Error;
-use crate::fairness::AccountPermit;
-use crate::limit::Limit;
 
-/// The maximum number of watchers per node, over HTTP and the native protocol together.
-pub const WATCHERS_MAX: usize = 1024;
 /// The minimum time between two reads of a watcher that has caught up, so that under load each read covers many
 /// revisions.
 const READ_INTERVAL_MIN: Duration = Duration::from_millis(5);
@@ -30,7 +26,7 @@ pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// The id of the only watch of the subscription.
 const WATCH_ID: i64 = 0;
 
-/// A watch of one key range. It counts towards [`WATCHERS_MAX`] until it is dropped.
+/// A watch of one key range.
 pub struct Watcher {
     watches: Arc<Watches>,
     subscription: Subscription,
@@ -46,7 +42,10 @@ pub struct Watcher {
     reported_at: Instant,
     /// The total bytes written to the change log up to the last reported position, as in [`kv_machine::Changes::Page`].
     reported_log_bytes: u64,
-    _slot: (OwnedSemaphorePermit, AccountPermit, CountedWatch),
+    /// One of the connection's pages, while the watcher reads or its caller sends.
+    page_permit: Option<OwnedSemaphorePermit>,
+    slot: WatchSlot,
+    _counted: CountedWatch,
 }
 
 impl Watches {
@@ -56,8 +55,7 @@ impl Watches {
     /// # Errors
     /// [`Error::Command`] if a bound is too long, [`Error::OtherCluster`] if the position belongs to another cluster,
     /// [`Error::Compacted`] if it is before the last compaction, which does not affect a watch that is already running,
-    /// the code [`ErrorCode::TooBusy`] if the node has [`WATCHERS_MAX`] watchers or the user has half as many, and the
-    /// errors of [`Watcher::next`].
+    /// and the errors of [`Watches::connect`] and [`Watcher::next`].
     pub async fn start(
         self: &Arc<Self>,
         principal: Arc<Principal>,
@@ -65,23 +63,24 @@ impl Watches {
         from: Option<WatchPosition>,
         encoder: Encoder,
     ) -> Result<Watcher, Error> {
-        let (source, cluster) = (&self.source, self.source.backend.settings.identity.cluster_id);
+        let slot = WatchSlot { connection: self.connect(principal)?, _memory: Default::default() };
+        slot.start(range, from, encoder).await
+    }
+}
+
+impl WatchSlot {
+    /// Works like [`Watches::start`], on a connection that may have further watchers.
+    ///
+    /// # Errors
+    /// Fails like [`Watches::start`].
+    pub async fn start(self, range: KeyRange, from: Option<WatchPosition>, encoder: Encoder) -> Result<Watcher, Error> {
+        let (watches, principal) = (self.connection.watches.clone(), self.connection.principal.clone());
+        let (source, cluster) = (&watches.source, watches.source.backend.settings.identity.cluster_id);
         source.reader.check_range(&range)?;
-        self.auth.authorize(&principal, Need::Range(&range)).await?;
+        watches.auth.authorize(&principal, Need::Range(&range)).await?;
         if let Some(position) = from.filter(|from| from.is_of_other_cluster(cluster)) {
             return Err(Error::OtherCluster { position });
         }
-        let of_user = self.watchers_of_users.try_acquire(self.auth.account(&principal));
-        let of_user = of_user.ok_or_else(|| {
-            Limit::Watches.report();
-            Error::Busy("this user has half of the node's watches; end some")
-        })?;
-        let slot = self.watcher_slots.clone().try_acquire_owned().map_err(|_| {
-            Limit::Watches.report();
-            let message =
-                format!("this node has {WATCHERS_MAX} watches, which is its limit; end some, or watch at another node");
-            Error::refused(ErrorCode::TooBusy, message)
-        })?;
         let position = match from {
             Some(position) => source.contact.check().await.map(|()| position)?,
             None => source.contact.read().await.map(|()| WatchPosition::before(source.reader.revision() + 1))?,
@@ -91,8 +90,8 @@ impl Watches {
             return Err(Error::Compacted { first_revision });
         }
         let mut watcher = Watcher {
-            watches: self.clone(),
-            subscription: self.subscribe(),
+            watches: watches.clone(),
+            subscription: watches.subscribe(),
             principal,
             range,
             encoder,
@@ -101,7 +100,9 @@ impl Watches {
             caught_up_at: None,
             reported_at: Instant::now(),
             reported_log_bytes: 0,
-            _slot: (slot, of_user, self.count_watch()),
+            page_permit: None,
+            slot: self,
+            _counted: watches.count_watch(),
         };
         watcher.first = watcher.read().await?;
         Ok(watcher)
@@ -133,8 +134,13 @@ impl Watcher {
     pub async fn next(&mut self) -> Result<Bytes, Error> {
         let events = self.next_unchecked().await?;
         // Authorize after the read, so that no change which follows a revocation is sent.
-        self.watches.auth.authorize(&self.principal, Need::Range(&self.range)).await?;
+        Box::pin(self.watches.auth.authorize(&self.principal, Need::Range(&self.range))).await?;
         Ok(events)
+    }
+
+    /// Lets another watcher of the connection read. Call it once the result of [`Watcher::next`] was passed on.
+    pub fn release_page(&mut self) {
+        self.page_permit = None;
     }
 
     async fn next_unchecked(&mut self) -> Result<Bytes, Error> {
@@ -143,8 +149,10 @@ impl Watcher {
             let (page, mut is_progress_due) = match self.first.take() {
                 Some(first) => (Some(first), false),
                 None => {
+                    self.release_page();
                     let is_progress_due = self.wait_for_changes().await?;
-                    (self.read().await?, is_progress_due)
+                    // Large futures are boxed, because a node has tens of thousands of idle watchers.
+                    (Box::pin(self.read()).await?, is_progress_due)
                 }
             };
             self.caught_up_at = page.as_ref().is_none_or(|page| !page.has_more()).then(Instant::now);
@@ -188,7 +196,7 @@ impl Watcher {
             // read the revisions that the failed feed has missed.
             self.watches.source.signal.check_running()?;
             if matches!(failure, Error::Partitioned(_)) {
-                self.watches.source.contact.check().await?;
+                Box::pin(self.watches.source.contact.check()).await?;
             }
             std::mem::replace(&mut self.subscription, self.watches.subscribe()).close([]);
         }
@@ -201,7 +209,9 @@ impl Watcher {
         }
     }
 
-    async fn read(&self) -> Result<Option<SharedPage>, Error> {
+    async fn read(&mut self) -> Result<Option<SharedPage>, Error> {
+        // The semaphore is never closed.
+        self.page_permit = self.slot.connection.pages.clone().acquire_owned().await.ok();
         let key = PageKey { format: self.encoder.name, range: self.range.clone(), from: self.position };
         self.watches.page(key, self.encoder).await
     }

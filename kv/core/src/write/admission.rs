@@ -35,7 +35,8 @@ impl Admitted {
         &self.0
     }
 
-    pub(super) fn command(&self) -> &Command {
+    /// Returns the request's command.
+    pub fn command(&self) -> &Command {
         &self.0.command
     }
 

@@ -49,24 +49,24 @@ impl<T> Batcher<T> {
         self.waiting.len()
     }
 
-    /// Works like [`Batcher::next_batch`], but considers only the first `requests_max` requests.
-    pub fn next_batch_up_to(&mut self, requests_max: usize) -> Option<WriteBatch<T>> {
-        if self.waiting.len() <= requests_max {
-            return self.next_batch();
-        }
-        let mut first = Batcher { waiting: self.waiting.drain(..requests_max).collect() };
-        let batch = first.next_batch();
-        first.waiting.into_iter().rev().for_each(|unused| self.waiting.push_front(unused));
-        batch
+    /// Removes the requests for whose tags `is_removed` returns true.
+    pub fn remove_if(&mut self, mut is_removed: impl FnMut(&Admitted, &T) -> bool) {
+        self.waiting.retain(|(request, tag)| !is_removed(request, tag));
     }
 
     /// Takes as many requests as fit into one entry, and at least one. Returns `None` if the queue is empty.
     pub fn next_batch(&mut self) -> Option<WriteBatch<T>> {
-        self.next_batch_of(|_, _| true)
+        self.next_batch_of(usize::MAX, usize::MAX, |_, _| true)
     }
 
-    /// Works like [`Batcher::next_batch`], but ends the batch before a request whose tag does not match the first tag.
-    pub(super) fn next_batch_of(&mut self, matches: impl Fn(&T, &T) -> bool) -> Option<WriteBatch<T>> {
+    /// Works like [`Batcher::next_batch`], but within these further limits. It also ends the batch before a request
+    /// whose tag does not match the first tag.
+    pub fn next_batch_of(
+        &mut self,
+        requests_max: usize,
+        bytes_max: usize,
+        matches: impl Fn(&T, &T) -> bool,
+    ) -> Option<WriteBatch<T>> {
         let mut batch = WriteBatch { requests: Vec::new(), tags: Vec::new(), bytes: 0, result_bytes: 0 };
         let mut written_bytes = 0;
         while let Some((request, tag)) = self.waiting.pop_front() {
@@ -76,8 +76,8 @@ impl<T> Batcher<T> {
             written_bytes += command.written_bytes_max();
             // The state machine limits the total reads and the total writes of an entry. Stay within both limits, so
             // that no request fails because of the other requests in its batch.
-            let fits = batch.requests.len() < BATCH_REQUESTS_MAX
-                && bytes <= BATCH_BYTES_MAX
+            let fits = batch.requests.len() < BATCH_REQUESTS_MAX.min(requests_max)
+                && bytes <= BATCH_BYTES_MAX.min(bytes_max)
                 && result_bytes <= BATCH_RESULT_BYTES_MAX
                 && written_bytes <= BATCH_WRITTEN_BYTES_MAX;
             if batch.tags.first().is_some_and(|first| !fits || !matches(first, &tag)) {

@@ -87,8 +87,7 @@ impl MvccWriter {
             let admitted = writer.admit_mvcc(permissions.name_user(command.clone())).await?;
             let bytes = WRITE_BYTES + admitted.command().bytes();
             let memory = memory.for_account(permissions.account()).try_reserve(bytes)?;
-            // The response comes within twice the timeout, because a batch has the deadline of its last write.
-            let deadline = Instant::now() + writer.backend.settings.request_timeout;
+            let deadline = Instant::now() + crate::deadline::limit(writer.backend.settings.request_timeout);
             match queue.write(writer, admitted, permissions.state, deadline, Some(memory)).await {
                 Response::Done(outcome) => return outcome_in(outcome?),
                 Response::NotExecuted => {}

@@ -18,11 +18,11 @@ use kv_api::{Batch, Command, Reply, Request, SessionId, SessionOwner, SessionTag
 use kv_machine::{AuthState, SESSION_TTL_MS_DEFAULT};
 use runtime::time::Instant;
 
-use super::waiter::{Response, Waiter};
+use super::waiter::{Response, Waiter, all_left};
 use super::{Admitted, Writer};
 use crate::error::{AuthError, Error, Unknown};
 
-const SESSIONS_FULL: Error = Error::Busy("the sessions of the cluster are full; retry later");
+const SESSIONS_FULL: Error = Error::Busy("the sessions of the cluster are full; retry in a second");
 
 /// A session that executes one batch at a time. It is opened on demand, and may expire while it is idle.
 #[derive(Default)]
@@ -39,7 +39,8 @@ pub(super) struct NodeSession {
 impl NodeSession {
     /// Executes the writes, and sends each result to its client.
     pub(super) async fn execute(&mut self, writer: &Writer, writes: Vec<(Admitted, Waiter)>) {
-        let Some((users, deadline)) = writes.last().map(|(_, last)| (last.users.clone(), last.deadline)) else {
+        let Some((users, deadline)) = writes.first().map(|(_, first)| (first.users.clone(), first.deadline.end()))
+        else {
             return;
         };
         self.writes = (self.last_number + 1..).zip(writes).collect();
@@ -52,6 +53,7 @@ impl NodeSession {
                 None => self.open(writer, timeout).await,
                 Some(id) => self.propose(writer, id, &users, timeout).await,
             }
+            self.writes.retain(|(_, (_, waiter))| !waiter.response.is_closed());
         }
     }
 
@@ -75,7 +77,12 @@ impl NodeSession {
             command: request.command().clone(),
         });
         let batch = Batch { requests: requests.collect() };
-        match writer.propose(users, &batch, timeout).await {
+        let outcome = tokio::select! {
+            biased;
+            outcome = writer.propose(users, &batch, timeout) => outcome,
+            () = all_left(&mut self.writes, |(_, (_, waiter))| waiter) => return,
+        };
+        match outcome {
             Ok(Some(replies)) => self.on_replies(replies),
             Ok(None) if self.is_in_doubt => self.fail(AuthError::Changing.into()),
             Ok(None) => self.respond_to_all(&Response::NotExecuted),

@@ -11,7 +11,7 @@
 //! | --- | --- | --- |
 //! | an entry gets no reply | the outcome is unknown | it is repeated in a [session](super::node_session) |
 //! | no permit is free | the writes wait [briefly](crate::throttle) | the writes wait, because sessions are limited |
-//! | the deadline of an entry | its earliest, so the deadlines must be close | its latest |
+//! | the deadlines within an entry, of which the earliest counts | differ by at most 10 ms | are [close](Deadline::is_close_to) |
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,12 +21,12 @@ use futures_util::future::join_all;
 use kv_api::{Batch, Quantity, Reply, SessionLimit};
 use kv_machine::AuthState;
 use parking_lot::Mutex;
-use runtime::time::Instant;
+use runtime::time::{Instant, timeout_at};
 use tokio::sync::oneshot;
 
 use super::node_session::NodeSession;
-use super::waiter::{Response, Waiter};
-use super::{Admitted, Batcher, WriteBatch, Writer};
+use super::waiter::{Response, Waiter, all_left};
+use super::{Admitted, Batcher, Deadline, WriteBatch, Writer};
 use crate::error::{Error, Unknown};
 use crate::memory::Reservation;
 use crate::throttle::{Started, Throttle};
@@ -76,6 +76,7 @@ impl WriteQueue {
         memory: Option<Reservation>,
     ) -> impl Future<Output = Response> + use<> {
         let (response, responded) = oneshot::channel();
+        let deadline = Deadline::new(Instant::now(), deadline);
         let is_first = {
             let mut waiting = self.waiting.lock();
             waiting.push((request, Waiter { users, deadline, response, _memory: memory }));
@@ -93,22 +94,28 @@ impl WriteQueue {
         let Some(idle_sessions) = &self.idle_sessions else {
             let _started = self.throttle.start().await;
             join_arrived().await;
-            let batches = self.take_batches(Some(DEADLINE_SPREAD_MAX));
+            let batches = self.take_batches(&writer, Some(DEADLINE_SPREAD_MAX));
             join_all(batches.into_iter().map(|batch| propose_once(&writer, still_wanted(batch)))).await;
             return;
         };
-        let mut first_permit = Some(self.throttle.permits.acquire().await);
+        let first_due = self.waiting.lock().first().map_or_else(Instant::now, |(_, first)| first.deadline.start_by());
+        let mut first_permit = timeout_at(first_due, self.throttle.permits.acquire()).await.ok();
         join_arrived().await;
         let mut proposals = Vec::new();
-        for batch in self.take_batches(None) {
+        for batch in self.take_batches(&writer, None) {
             let (permit, permits, writer) = (first_permit.take(), &self.throttle.permits, &writer);
             proposals.push(async move {
-                let _permit = match permit {
-                    Some(permit) => permit,
-                    None => permits.acquire().await,
+                let due = batch.tags.iter().map(|waiter| waiter.deadline.start_by()).max().unwrap_or(first_due);
+                let permit = match permit {
+                    None => timeout_at(due, permits.acquire()).await.ok(),
+                    first => first,
                 };
+                let writes = still_wanted(batch);
+                if permit.is_none() {
+                    return;
+                }
                 let mut session = idle_sessions.lock().pop().unwrap_or_default();
-                session.execute(writer, still_wanted(batch)).await;
+                session.execute(writer, writes).await;
                 idle_sessions.lock().push(session);
             });
         }
@@ -116,7 +123,7 @@ impl WriteQueue {
     }
 
     /// Packs the queued writes. Within a batch, the deadlines ascend and differ by at most `deadline_spread`.
-    fn take_batches(&self, deadline_spread: Option<Duration>) -> Vec<WriteBatch<Waiter>> {
+    fn take_batches(&self, writer: &Writer, deadline_spread: Option<Duration>) -> Vec<WriteBatch<Waiter>> {
         let mut waiting = std::mem::take(&mut *self.waiting.lock());
         // The writes are concurrent, so any order is valid.
         waiting.sort_by_key(|(_, waiter)| (waiter.users.version, waiter.deadline));
@@ -124,11 +131,15 @@ impl WriteQueue {
         for (request, waiter) in waiting {
             batcher.push(request, waiter);
         }
+        let (now, bytes_max) = (Instant::now(), writer.batch_bytes_max());
         let matches = |first: &Waiter, next: &Waiter| {
             first.users.version == next.users.version
-                && deadline_spread.is_none_or(|spread| next.deadline <= first.deadline + spread)
+                && match deadline_spread {
+                    Some(spread) => next.deadline.end() <= first.deadline.end() + spread,
+                    None => next.deadline.is_close_to(first.deadline, now),
+                }
         };
-        std::iter::from_fn(|| batcher.next_batch_of(matches)).collect()
+        std::iter::from_fn(|| batcher.next_batch_of(usize::MAX, bytes_max, matches)).collect()
     }
 }
 
@@ -137,14 +148,14 @@ async fn join_arrived() {
     tokio::task::yield_now().await;
 }
 
-/// Fails the writes that have timed out in the queue or whose clients have left, and returns the others.
+/// Fails the writes that have waited too long, drops those whose clients have left, and returns the others.
 fn still_wanted(batch: WriteBatch<Waiter>) -> Vec<(Admitted, Waiter)> {
     let (now, mut wanted) = (Instant::now(), Vec::with_capacity(batch.tags.len()));
     for (request, waiter) in batch.requests.into_iter().zip(batch.tags) {
-        if waiter.deadline <= now || waiter.response.is_closed() {
-            waiter.respond(Response::Done(Err(Error::Unavailable("earlier writes took too long; retry".into()))));
-        } else {
-            wanted.push((request, waiter));
+        match waiter.deadline.start(now) {
+            _ if waiter.response.is_closed() => {}
+            Err(error) => waiter.respond(Response::Done(Err(error))),
+            Ok(_) => wanted.push((request, waiter)),
         }
     }
     wanted
@@ -155,12 +166,12 @@ async fn propose_once(writer: &Writer, writes: Vec<(Admitted, Waiter)>) {
     let (requests, mut waiters): (Vec<_>, Vec<_>) =
         writes.into_iter().map(|(request, waiter)| (request.into_request(), waiter)).unzip();
     let Some(first) = waiters.first() else { return };
-    let (users, timeout) = (first.users.clone(), first.deadline.saturating_duration_since(Instant::now()));
+    let (users, timeout) = (first.users.clone(), first.deadline.end() - Instant::now());
     let batch = Batch { requests };
     let outcome = tokio::select! {
         biased;
         outcome = writer.propose(&users, &batch, timeout) => outcome,
-        () = all_left(&mut waiters) => return,
+        () = all_left(&mut waiters, |waiter| waiter) => return,
     };
     let mut outcome = outcome.map(|replies| replies.unwrap_or_default().into_iter());
     for waiter in waiters {
@@ -170,12 +181,6 @@ async fn propose_once(writer: &Writer, writes: Vec<(Admitted, Waiter)>) {
             Ok(_) => Response::NotExecuted,
             Err(error) => Response::Done(Err(Error::clone(error))),
         });
-    }
-}
-
-async fn all_left(waiters: &mut [Waiter]) {
-    for waiter in waiters {
-        waiter.response.closed().await;
     }
 }
 

@@ -1,18 +1,18 @@
-//! Recognizes the batches that keep leases and sessions alive.
+//! Recognizes the batches that decide how long leases and sessions live.
 //!
 //! A client gives up its lease or session if a renewal gets no response in time. So these batches take the leader's
-//! reply, and do not wait until a lagging node has applied them. They change no key, and no read may take such
-//! an entry for its barrier.
+//! reply, and do not wait until a lagging node has applied them. They also bypass admission, so an
+//! overloaded node never rejects them. No read may take such an entry for its barrier.
 
 use kv_api::mvcc::{self, LeaseCommand};
 use kv_api::{Batch, Command};
 
-/// Returns whether all requests renew a lease or a session, or open a session, which a node needs to renew leases.
-pub(super) fn only_renews(batch: &Batch) -> bool {
+/// Returns whether all requests expire leases, renew a lease or a session, or open a session, which a node needs to renew leases.
+pub(super) fn is_urgent(batch: &Batch) -> bool {
     batch.requests.iter().all(|request| match &request.command {
         Command::Mvcc(command) => matches!(
             **command,
-            mvcc::Command::Lease(LeaseCommand::Renew { .. })
+            mvcc::Command::Lease(LeaseCommand::Renew { .. } | LeaseCommand::Expire { .. })
                 | mvcc::Command::UserLease { command: LeaseCommand::Renew { .. }, .. }
         ),
         command => matches!(command, Command::OpenSession { .. } | Command::KeepAlive { .. }),

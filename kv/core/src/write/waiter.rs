@@ -4,16 +4,17 @@ use std::sync::Arc;
 
 use kv_api::Reply;
 use kv_machine::AuthState;
-use runtime::time::Instant;
+
 use tokio::sync::oneshot;
 
+use super::Deadline;
 use crate::error::Error;
 use crate::memory::Reservation;
 
 pub(super) struct Waiter {
     /// The version of the users that authorized the write.
     pub(super) users: Arc<AuthState>,
-    pub(super) deadline: Instant,
+    pub(super) deadline: Deadline,
     pub(super) response: oneshot::Sender<Response>,
     pub(super) _memory: Option<Reservation>,
 }
@@ -30,5 +31,12 @@ impl Waiter {
     pub(super) fn respond(self, response: Response) {
         // The client may be gone.
         let _ = self.response.send(response);
+    }
+}
+
+/// Completes once all these clients have left.
+pub(super) async fn all_left<T>(items: &mut [T], waiter_of: fn(&mut T) -> &mut Waiter) {
+    for item in items {
+        waiter_of(item).response.closed().await;
     }
 }

@@ -10,7 +10,9 @@ use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
 use hyper::Method;
 use hyper::header::AUTHORIZATION;
+use hyper::header::{HeaderName, HeaderValue};
 use kv_api::Credentials;
+use kv_api::Secret;
 use kv_api::protocol::ErrorCode;
 use kv_core::auth::{AuditLine, Caller, Need, Principal};
 use kv_core::listener::{Busy, Connection, CountedBody};
@@ -21,6 +23,8 @@ use super::sender::{ACCOUNT, PRINCIPAL, principal};
 
 /// The caller of a request that comes from this process instead of a connection.
 const LOCAL: Caller = Caller { address: IpAddr::V4(Ipv4Addr::UNSPECIFIED), certificate: None, is_encrypted: false };
+
+const TICKET: HeaderName = HeaderName::from_static(kv_api::protocol::TICKET_HEADER);
 
 tokio::task_local! {
     /// The audit line of the current request, if the request is audited.
@@ -65,7 +69,7 @@ pub(super) async fn guard(context: Arc<Context>, request: Request, handler: Rout
         let busy = connection.map(|connection| connection.begin_anonymous_request());
         return counted(handler(request, context).await, busy);
     }
-    let (principal, auth) = (Arc::new(principal_of(&request)), context.service.auth());
+    let (principal, auth) = (Arc::new(principal_of(&context, &request)), context.service.auth());
     let need = if access == Access::ClusterAdmin { Need::CLUSTER_ADMIN } else { Need::User };
     // Omit the query, where a client may have put a secret by mistake.
     let mut line = (access != Access::User)
@@ -87,9 +91,14 @@ pub(super) async fn guard(context: Arc<Context>, request: Request, handler: Rout
             return ApiError::from(error).into_response();
         }
     };
+    let ticket =
+        principal.needs_ticket().then(|| HeaderValue::try_from(auth.issue_ticket(&principal)?.0).ok()).flatten();
     let handled = handler(request, context);
     let response = std::pin::pin!(async {
-        let response = PRINCIPAL.scope(principal, ACCOUNT.scope(account, handled)).await;
+        let mut response = PRINCIPAL.scope(principal, ACCOUNT.scope(account, handled)).await;
+        if let Some(ticket) = ticket {
+            response.headers_mut().insert(TICKET, ticket);
+        }
         audit(|line| line.set_outcome(outcome_of(&response)));
         counted(response, busy)
     });
@@ -113,14 +122,19 @@ fn outcome_of(response: &Response) -> Result<(), ErrorCode> {
     }
 }
 
-fn principal_of(request: &Request) -> Principal {
+fn principal_of(context: &Context, request: &Request) -> Principal {
     // An invalid header counts as a wrong token. If it were ignored, the request would run with the permissions of the
     // client's certificate.
     let credentials = request
         .headers()
         .get(AUTHORIZATION)
         .map(|value| value.to_str().ok().and_then(Credentials::from_header).unwrap_or_else(|| Credentials::token("")));
-    Principal::new(request.extensions().get().cloned().unwrap_or(LOCAL), credentials)
+    let ticket = request.headers().get(TICKET).map(|value| Secret(value.to_str().unwrap_or_default().to_owned()));
+    context.service.auth().principal_with_ticket(
+        request.extensions().get().cloned().unwrap_or(LOCAL),
+        credentials,
+        ticket,
+    )
 }
 
 /// Adds details from the body or the query to the request's audit line.

@@ -23,7 +23,7 @@ pub fn serve<'a>(listener: &'a Listener, router: Router, stop: BoxFuture<'a, ()>
 }
 
 async fn serve_connection(router: Router, names: HostNames, accepted: Accepted) {
-    let Accepted { stream, caller, counted, mut stopped } = accepted;
+    let Accepted { stream, caller, counted, mut stopped, .. } = accepted;
     let router = TowerToHyperService::new(router);
     let service = service_fn(|mut request: Request<Incoming>| {
         request.extensions_mut().insert(names.clone());

@@ -17,12 +17,14 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::Response;
 use bytes::Bytes;
-use futures_util::{Stream, stream};
+use futures_util::{Stream, StreamExt, stream};
 use hyper::HeaderMap;
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use kv_api::KeyRange;
 use kv_api::WatchPosition;
-use kv_api::protocol::{FROM_REVISION_PARAMETER, LAST_EVENT_ID_HEADER, PREFIX_PARAMETER, WatchEvent};
+use kv_api::protocol::{
+    FROM_REVISION_PARAMETER, KEEP_ALIVE_HEADER, KEEP_ALIVE_INTERVAL, LAST_EVENT_ID_HEADER, PREFIX_PARAMETER, WatchEvent,
+};
 use kv_core::Error;
 use kv_core::watch::Watcher;
 
@@ -43,7 +45,10 @@ pub(super) async fn watch(State(context): SharedContext, request: Request) -> Ap
     let principal = principal()?;
     let watcher = context.service.watch().start(principal, range, from, ENCODER).await;
     let watcher = watcher.map_err(|error| context.error(error))?;
-    let mut response = Response::new(Body::from_stream(body_of(watcher)));
+    let mut response = Response::new(match request.headers().contains_key(KEEP_ALIVE_HEADER) {
+        true => Body::from_stream(with_comments(Box::pin(body_of(watcher)))),
+        false => Body::from_stream(body_of(watcher)),
+    });
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     Ok(response)
@@ -64,6 +69,16 @@ fn body_of(watcher: Watcher) -> impl Stream<Item = Result<Bytes, Infallible>> + 
             Err(error) => (Ok(last_event(error)), (None, false)),
         })
     })
+}
+
+/// Adds the comments that [`KEEP_ALIVE_HEADER`] asks for.
+fn with_comments<S: Stream<Item = Result<Bytes, Infallible>> + Unpin>(events: S) -> impl Stream<Item = S::Item> {
+    let comment = || Ok(Bytes::from_static(b":\n"));
+    let rest = stream::unfold(events, move |mut events| async move {
+        let next = runtime::time::timeout(KEEP_ALIVE_INTERVAL, events.next()).await;
+        Some((next.unwrap_or_else(|_| Some(comment()))?, events))
+    });
+    stream::iter([comment()]).chain(rest)
 }
 
 fn last_event(error: Error) -> Bytes {

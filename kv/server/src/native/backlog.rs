@@ -15,8 +15,9 @@ use kv_api::protocol::Consistency;
 use kv_api::wire::{ClientRequest, ClientResponse, Request, Response, SESSION_NUMBERS_MAX};
 use kv_core::auth::Principal;
 use kv_core::memory::{MemoryPool, Reservation};
-use kv_core::write::{Batcher, SESSION_REPLIES_MAX, WriteBatch};
+use kv_core::write::{Batcher, Deadline, SESSION_REPLIES_MAX, WriteBatch};
 use kv_core::{Error, Service};
+use runtime::time::Instant;
 
 use super::failure;
 use super::pipeline::{UNDIVIDED_WRITES_MAX, part_requests};
@@ -37,7 +38,7 @@ const FREE_BYTES: usize = 64 << 10;
 #[derive(Debug)]
 pub(super) struct Write {
     pub(super) id: u64,
-    pub(super) timeout: Duration,
+    pub(super) deadline: Deadline,
 }
 
 /// Gets that share a read barrier.
@@ -62,6 +63,8 @@ pub(super) struct Scan {
 
 pub(super) struct Backlog {
     writes: Batcher<Write>,
+    /// No waiting write must start before this time.
+    first_start_by: Option<Instant>,
     gets: [Gets; 3],
     scans: VecDeque<Scan>,
     open: usize,
@@ -73,7 +76,7 @@ pub(super) struct Backlog {
 impl Backlog {
     pub(super) fn new(memory: MemoryPool) -> Backlog {
         let (writes, gets, scans, reservation) = Default::default();
-        Backlog { writes, gets, scans, open: 0, open_bytes: 0, memory, reservation }
+        Backlog { writes, first_start_by: None, gets, scans, open: 0, open_bytes: 0, memory, reservation }
     }
 
     /// Reserves memory for the outstanding requests, and returns whether more requests may be read. A request's size is
@@ -101,18 +104,20 @@ impl Backlog {
         self.open_bytes -= bytes;
     }
 
-    /// Adds a request, unless the service does not admit it.
+    /// Adds a read with its `timeout` or a write with its `deadline`, unless the service does not admit the request.
     pub(super) async fn push(
         &mut self,
         service: &Service,
         principal: &Principal,
         ClientRequest { id, request }: ClientRequest,
         timeout: Duration,
+        deadline: Deadline,
     ) -> Result<(), Error> {
         self.open_bytes += match request {
             Request::Write(request) => {
                 let bytes = request.command.bytes();
-                self.writes.push(service.write().admit(principal, request).await?, Write { id, timeout });
+                self.writes.push(service.write().admit(principal, request).await?, Write { id, deadline });
+                self.first_start_by = self.first_start_by.into_iter().chain([deadline.start_by()]).min();
                 bytes
             }
             Request::Get { key, consistency } => {
@@ -139,8 +144,34 @@ impl Backlog {
     }
 
     /// Takes the next part of the writes, as far as it fits into one entry.
-    pub(super) fn next_batch(&mut self) -> Option<WriteBatch<Write>> {
-        self.writes.next_batch_up_to(part_requests(self.writes.queued_requests(), self.open, UNDIVIDED_WRITES_MAX))
+    pub(super) fn next_batch(&mut self, bytes_max: usize) -> Option<WriteBatch<Write>> {
+        let (now, requests) =
+            (Instant::now(), part_requests(self.writes.queued_requests(), self.open, UNDIVIDED_WRITES_MAX));
+        self.writes.next_batch_of(requests, bytes_max, |first, next| next.deadline.is_close_to(first.deadline, now))
+    }
+
+    /// Returns when [`Backlog::reject_overdue`] must be called next.
+    pub(super) fn next_overdue(&self) -> Option<Instant> {
+        self.first_start_by.filter(|_| self.has_writes())
+    }
+
+    /// Fails the writes that have waited too long, while their client can still learn that they were not applied.
+    pub(super) fn reject_overdue(&mut self, responses: &mut Vec<ClientResponse>) {
+        let Some(now) = self.next_overdue().and_then(|due| Some(Instant::now()).filter(|now| due <= *now)) else {
+            return;
+        };
+        let (before, mut bytes, mut next) = (responses.len(), 0, None);
+        self.writes.remove_if(|request, &Write { id, deadline }| {
+            let Err(error) = deadline.start(now) else {
+                next = next.into_iter().chain([deadline.start_by()]).min();
+                return false;
+            };
+            bytes += request.command().bytes();
+            responses.push(ClientResponse { id, response: Response::Failed(failure(error)) });
+            true
+        });
+        self.first_start_by = next;
+        self.complete(responses.len() - before, bytes);
     }
 
     /// Takes all gets with this consistency.

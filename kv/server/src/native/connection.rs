@@ -16,20 +16,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::Data;
-use futures_util::future::BoxFuture;
+use consensus_api::LogIndex;
+use futures_util::future::{BoxFuture, OptionFuture};
 use futures_util::stream::{self, BoxStream, FuturesUnordered, SelectAll};
 use futures_util::{FutureExt, StreamExt};
 use kv_api::protocol::Consistency;
 use kv_api::wire::{
-    ClientResponse, FRAME_REQUESTS_MAX, FrameError, Leader, REQUESTS_BYTES_MAX, Requests, Response, ServerMessage,
-    append_frame,
+    ClientResponse, FRAME_REQUESTS_MAX, FrameError, REQUESTS_BYTES_MAX, Requests, Response, ServerMessage, append_frame,
 };
 use kv_core::auth::Principal;
 use kv_core::listener::{Stream, close_with};
 use kv_core::memory::Reservation;
 use kv_core::read::{Lookup, PendingGet};
+use kv_core::write::Deadline;
 use kv_core::{AuthError, Service};
-use runtime::time::Instant;
+use runtime::time::{Instant, sleep_until};
 use tokio::sync::watch;
 use tokio::task::yield_now;
 
@@ -73,7 +74,7 @@ enum ConnectionError {
 
 /// A rare event that concerns a connection.
 enum Event {
-    Leader(Leader),
+    Announcement(ServerMessage),
     Stopping,
     Revoked(AuthError),
 }
@@ -81,18 +82,17 @@ enum Event {
 /// Returns the events of a connection. The set polls only a source that has woken it, so they cost a request nothing.
 fn events(
     state: &ConnectionState,
-    leader: watch::Receiver<Leader>,
+    announcements: BoxStream<'static, ServerMessage>,
     mut stopped: watch::Receiver<()>,
 ) -> SelectAll<BoxStream<'static, Event>> {
-    let leaders = stream::unfold(leader, |mut leader| async move {
-        leader.changed().await.ok()?;
-        let event = Event::Leader(leader.borrow_and_update().clone());
-        Some((event, leader))
-    });
     let stopping = async move { stopped.changed().map(|_| Event::Stopping).await };
     let (service, principal) = (state.service.clone(), state.principal.clone());
     let revoked = async move { Event::Revoked(service.auth().wait_for_revocation(&principal).await) };
-    stream::select_all([leaders.boxed(), stream::once(stopping).boxed(), stream::once(revoked).boxed()])
+    stream::select_all([
+        announcements.map(Event::Announcement).boxed(),
+        stream::once(stopping).boxed(),
+        stream::once(revoked).boxed(),
+    ])
 }
 
 /// Serves a client's requests until it disconnects or the node stops. The node waits for `stopped` to be dropped.
@@ -100,11 +100,11 @@ pub(super) async fn serve(
     service: Arc<Service>,
     principal: Arc<Principal>,
     mut stream: Box<dyn Stream>,
-    leader: watch::Receiver<Leader>,
+    announcements: BoxStream<'static, ServerMessage>,
     stopped: watch::Receiver<()>,
 ) {
     let mut state = ConnectionState::new(service, principal);
-    let events = events(&state, leader, stopped.clone());
+    let events = events(&state, announcements, stopped.clone());
     let outcome = serve_requests(&mut state, events, &mut *stream).await;
     drop(state);
     let reason = match outcome {
@@ -129,11 +129,12 @@ async fn serve_requests(
 ) -> Result<(), ConnectionError> {
     let (mut is_stopping, mut may_read) = (false, true);
     while !is_stopping || !state.is_idle() {
+        let overdue = state.backlog.next_overdue();
         tokio::select! {
             // The rare events come first, so that a steady flow of requests cannot starve them.
             biased;
             Some(event) = events.next() => match event {
-                Event::Leader(leader) => append_frame(&ServerMessage::Leader(leader), &mut state.out)?,
+                Event::Announcement(message) => append_frame(&message, &mut state.out)?,
                 Event::Revoked(denial) => return Err(ConnectionError::Revoked(denial)),
                 Event::Stopping => {
                     is_stopping = true;
@@ -147,7 +148,9 @@ async fn serve_requests(
             Some(finished) = state.work.next(), if !state.work.is_empty() => state.finish(finished),
             // Let the other tasks send the previous part, and receive what has arrived, before the next part.
             () = yield_now(), if state.has_next_part() => {}
+            Some(()) = OptionFuture::from(overdue.map(sleep_until)), if overdue.is_some() => {}
         }
+        state.backlog.reject_overdue(&mut state.responses);
         state.start_batch();
         state.poll_work();
         state.encode_responses()?;
@@ -185,6 +188,8 @@ struct ConnectionState {
     reserved: Vec<Reservation>,
     /// Whether the client must be told that the node is alive.
     owes_alive: bool,
+    /// The applied index at the last probe, if writes were in progress.
+    applied_at_probe: Option<LogIndex>,
     acknowledged_at: Instant,
     /// Whether the client was last told that the node is busy.
     is_busy: bool,
@@ -210,6 +215,7 @@ impl ConnectionState {
             out: Vec::new(),
             reserved: Vec::new(),
             owes_alive: false,
+            applied_at_probe: None,
             acknowledged_at: Instant::now(),
             is_busy: false,
         }
@@ -227,16 +233,21 @@ impl ConnectionState {
     /// Moves the requests of all complete frames to the backlog.
     async fn receive(&mut self) -> Result<(), ConnectionError> {
         while let Some(Requests { timeout_ms, requests }) = self.frames.next_requests().await? {
-            self.owes_alive |= requests.is_empty();
+            if requests.is_empty() {
+                self.on_probe()?;
+            }
             let bytes = requests.iter().map(|numbered| numbered.request.bytes()).sum();
             if requests.len() > FRAME_REQUESTS_MAX || bytes > REQUESTS_BYTES_MAX {
                 return Err(ConnectionError::TooMuch { requests: requests.len(), bytes });
             }
             self.timers.start(&requests);
-            let timeout = Duration::from_millis(timeout_ms.into()).min(self.service.settings().request_timeout);
+            let (now, of_client) = (Instant::now(), Duration::from_millis(timeout_ms.into()));
+            let deadline = Deadline::new(now, now + of_client);
+            let timeout = of_client.min(self.service.settings().request_timeout);
             for request in requests {
                 let id = request.id;
-                if let Err(error) = self.backlog.push(&self.service, &self.principal, request, timeout).await {
+                if let Err(error) = self.backlog.push(&self.service, &self.principal, request, timeout, deadline).await
+                {
                     self.responses.push(ClientResponse { id, response: Response::Failed(failure(error)) });
                 }
             }
@@ -246,6 +257,19 @@ impl ConnectionState {
             append_frame(&ServerMessage::Receiving, &mut self.out)?;
         }
         Ok(())
+    }
+
+    /// Also reports progress if requests wait while the node applies entries. Otherwise the client would take an
+    /// overloaded node for a hung node, and add to the load with copies of its writes.
+    fn on_probe(&mut self) -> Result<(), FrameError> {
+        self.owes_alive = true;
+        let applied = (self.batches > 0).then(|| self.service.status().replica().applied_index);
+        let before = std::mem::replace(&mut self.applied_at_probe, applied);
+        if before.is_some() && before < applied {
+            append_frame(&ServerMessage::Receiving, &mut self.out)
+        } else {
+            Ok(())
+        }
     }
 
     /// Tells the client that the node is alive, or that it is busy. A probe would wait behind the requests that the
@@ -282,7 +306,7 @@ impl ConnectionState {
     /// Starts at most one batch, because the engine would write and send simultaneous batches together.
     fn start_batch(&mut self) {
         if self.can_start_batch()
-            && let Some(batch) = self.backlog.next_batch()
+            && let Some(batch) = self.backlog.next_batch(self.service.write().batch_bytes_max())
         {
             self.batches += 1;
             self.result_bytes += batch.result_bytes;
@@ -427,7 +451,12 @@ mod tests {
         let mut state = ConnectionState::new(FakeLog::alone().service(), anonymous());
         let request = Request::Get { key: Data::from("k"), consistency: Consistency::Stale };
         let get = ClientRequest { id: 0, request };
-        state.backlog.push(&state.service, &state.principal, get, Duration::from_secs(5)).await.unwrap();
+        let (now, timeout) = (Instant::now(), Duration::from_secs(5));
+        state
+            .backlog
+            .push(&state.service, &state.principal, get, timeout, Deadline::new(now, now + timeout))
+            .await
+            .unwrap();
         state.readable.extend(state.backlog.take_gets(Consistency::Stale).gets);
         let mut frame = Vec::from_iter(responses.into_iter().map(|response| ClientResponse { id: 1, response }));
         state.read_from_memory(&mut frame);

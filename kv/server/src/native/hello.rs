@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kv_api::Secret;
 use kv_api::protocol::ErrorCode;
-use kv_api::wire::hello::{self, WELCOME_MEMBERS_MAX};
-use kv_api::wire::{ClientHello, Failure, HelloError, HelloRejection, Leader, Purpose, ServerHello, Welcome};
+use kv_api::wire::hello::{self};
+use kv_api::wire::{ClientHello, Failure, HelloError, HelloRejection, Purpose, ServerHello, Welcome};
 use kv_core::Service;
 use kv_core::auth::{Caller, Need, Principal};
 use kv_core::listener::{Busy, Connection, Stream, close_with};
@@ -15,6 +16,7 @@ use tokio::io::AsyncReadExt;
 use super::backlog::WINDOW;
 use super::failure;
 use super::outgoing::write_all;
+use super::view::View;
 
 /// The time limit for the exchange.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -29,28 +31,27 @@ pub(super) struct Greeted {
     pub(super) busy: Busy,
 }
 
-/// Returns the leader and its address, as this node knows them.
-///
-/// A removed node names no other leader, because it never learns of a later one. If that leader were removed too, it would
-/// refuse the client, and this node would send the client back to it forever.
-pub(super) fn leader(service: &Service) -> Leader {
-    let (me, status) = (service.settings().identity.node, service.status().replica().engine);
-    let node = status.leader.filter(|leader| *leader == me || status.membership.contains(me));
-    let address = node.and_then(|node| status.membership.members.get(&node)).map(|member| member.address.clone());
-    Leader { node, address }
-}
-
 /// Reads the client's hello and responds to it. Fails if the client is not served.
 pub(super) async fn exchange(
     service: &Service,
     caller: Caller,
     counted: &Arc<Connection>,
     stream: &mut dyn Stream,
+    is_extended: bool,
 ) -> Result<Greeted, HelloError> {
-    let admitting = async { Ok(admit(service, caller, counted, read_hello(stream).await?).await) };
+    let admitting = async {
+        let hello = hello::decode(&read_body(stream).await?)?;
+        let ticket = if is_extended { hello::decode(&read_body(stream).await?)? } else { None };
+        Ok(admit(service, caller, counted, hello, ticket).await)
+    };
     let (response, error) = match timeout(TIMEOUT, admitting).await.map_err(HelloError::lost)? {
         Ok(Ok(greeted)) => {
-            let welcome = hello::encode(&ServerHello::Welcome(welcome(service)))?;
+            let mut welcome = hello::encode(&ServerHello::Welcome(welcome(service)))?;
+            if is_extended {
+                // A long chain of certificates may not fit. The client then does without a ticket.
+                let ticket = hello::encode(&service.auth().issue_ticket(&greeted.principal));
+                welcome.extend(ticket.or_else(|_| hello::encode(&None::<Secret>))?);
+            }
             write_all(stream, &welcome).await.map_err(HelloError::lost)?;
             return Ok(greeted);
         }
@@ -82,12 +83,13 @@ async fn admit(
     caller: Caller,
     counted: &Arc<Connection>,
     ClientHello { cluster, credentials, purpose }: ClientHello,
+    ticket: Option<Secret>,
 ) -> Result<Greeted, NotServed> {
     let node = service.settings().identity.cluster_id;
     if let Some(client) = cluster.filter(|client| *client != node) {
         return Err(NotServed::Rejected(HelloRejection::OtherCluster { node, client }));
     }
-    let principal = Arc::new(Principal::new(caller, credentials));
+    let principal = Arc::new(service.auth().principal_with_ticket(caller, credentials, ticket));
     service.auth().authorize(&principal, Need::User).await.map_err(|denial| match denial.code() {
         ErrorCode::Unauthenticated | ErrorCode::Forbidden => {
             NotServed::Rejected(HelloRejection::Unauthenticated { message: denial.to_string() })
@@ -101,24 +103,23 @@ async fn admit(
     Ok(Greeted { principal, purpose, busy })
 }
 
-async fn read_hello(stream: &mut dyn Stream) -> Result<ClientHello, HelloError> {
+async fn read_body(stream: &mut dyn Stream) -> Result<Vec<u8>, HelloError> {
     let mut prefix = [0; hello::PREFIX_BYTES];
     stream.read_exact(&mut prefix).await.map_err(HelloError::lost)?;
     let mut body = vec![0; hello::body_bytes(prefix)?];
     stream.read_exact(&mut body).await.map_err(HelloError::lost)?;
-    hello::decode(&body)
+    Ok(body)
 }
 
 fn welcome(service: &Service) -> Welcome {
     let identity = service.settings().identity;
-    let membership = service.status().replica().engine.membership;
-    let members = membership.members.values().map(|member| member.address.clone());
+    let View { leader, members } = View::of(service);
     Welcome {
         node: identity.node,
         cluster: identity.cluster_id,
         engine: service.status().replica().engine_name,
-        leader: leader(service),
-        members: members.take(WELCOME_MEMBERS_MAX).collect(),
+        leader,
+        members,
         // The cast is exact, because `WINDOW` is a small constant.
         window: WINDOW as u32,
     }

@@ -3,7 +3,7 @@
 //! ```text
 //!   listener ─▶ hello ─┬─ requests ─▶ backlog ─┬─ writes ─▶ Writer::execute_all: an entry, perhaps a shared one
 //!                      │                       └─ reads ──▶ a shared read barrier, tables
-//!                      └─ a watch ─▶ Watcher
+//!                      └─ watches ─▶ a Watcher for each
 //! ```
 //!
 //! One task on one of the port's threads serves the requests of a connection. In each iteration it reads what has
@@ -17,18 +17,18 @@ mod hello;
 mod incoming;
 mod outgoing;
 mod pipeline;
+mod shared_watches;
 #[cfg(test)]
 mod tests;
 mod timing;
+mod view;
 mod watch;
 mod work;
 
 use std::sync::Arc;
 
-use consensus_api::Event;
-use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
-use kv_api::wire::{Failure, Leader, Purpose};
+use kv_api::wire::{EXTENDED_ALPN, Failure, Purpose};
 use kv_core::listener::{Accepted, Handler, Listener};
 use kv_core::{Error, Service};
 use runtime::task::Handle;
@@ -38,7 +38,7 @@ use tokio::sync;
 /// What all connections share.
 struct Shared {
     service: Arc<Service>,
-    leader: sync::watch::Sender<Leader>,
+    view: sync::watch::Sender<view::View>,
     watch_runtime: Handle,
 }
 
@@ -60,39 +60,24 @@ pub fn spawn(
     stop: BoxFuture<'static, ()>,
 ) -> JoinHandle<()> {
     listener.runtime().spawn(async move {
-        let shared = Arc::new(Shared { service, leader: Default::default(), watch_runtime });
+        let shared = Arc::new(Shared { service, view: Default::default(), watch_runtime });
         let of_handler = shared.clone();
         let handler: Handler = Arc::new(move |accepted| Box::pin(serve(of_handler.clone(), accepted)));
         tokio::select! {
             biased;
-            () = follow_leader(&shared) => {}
+            () = view::publish(&shared.service, &shared.view) => {}
             () = listener.serve(handler, stop) => {}
         }
     })
 }
 
-/// Keeps the leader that the connections announce up to date, forever.
-async fn follow_leader(shared: &Shared) {
-    let mut events = shared.service.status().events();
-    let update = || {
-        let now = hello::leader(&shared.service);
-        shared.leader.send_if_modified(|known| std::mem::replace(known, now.clone()) != now);
-    };
-    update();
-    while let Some(event) = events.next().await {
-        if matches!(event, Event::Role(_)) {
-            update();
-        }
-    }
-    std::future::pending().await
-}
-
 /// Serves a client until it disconnects or the node stops.
-async fn serve(shared: Arc<Shared>, Accepted { mut stream, caller, counted, mut stopped }: Accepted) {
-    let (from, leader) = (caller.address, shared.leader.subscribe());
+async fn serve(shared: Arc<Shared>, Accepted { mut stream, caller, alpn, counted, mut stopped }: Accepted) {
+    let (from, is_extended) = (caller.address, alpn == EXTENDED_ALPN);
+    let announcements = view::announcements(shared.view.subscribe(), is_extended);
     let greeted = tokio::select! {
         biased;
-        greeted = Box::pin(hello::exchange(&shared.service, caller, &counted, &mut *stream)) => greeted,
+        greeted = Box::pin(hello::exchange(&shared.service, caller, &counted, &mut *stream, is_extended)) => greeted,
         _ = stopped.changed() => return,
     };
     let hello::Greeted { principal, purpose, busy: _busy } = match greeted {
@@ -100,7 +85,10 @@ async fn serve(shared: Arc<Shared>, Accepted { mut stream, caller, counted, mut 
         Err(error) => return tracing::debug!(%from, %error, "client not accepted"),
     };
     match purpose {
-        Purpose::Requests => connection::serve(shared.service.clone(), principal, stream, leader, stopped).await,
+        Purpose::Requests => connection::serve(shared.service.clone(), principal, stream, announcements, stopped).await,
+        Purpose::Watch if is_extended => {
+            Box::pin(shared_watches::serve(&shared, principal, stream, announcements, stopped)).await
+        }
         Purpose::Watch => {
             let serving = watch::serve(shared.service.clone(), principal, stream, stopped);
             // A task fails only by a panic, which has been logged.

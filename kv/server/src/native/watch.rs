@@ -1,4 +1,4 @@
-//! The connection of a watch: changes in order of revisions, as fast as the client reads them.
+//! The connection of a single watch: changes in order of revisions, as fast as the client reads them.
 
 use std::convert::Infallible;
 use std::io;
@@ -10,7 +10,7 @@ use kv_api::wire::{FrameReader, WatchEvent, WatchRequest, append_frame};
 use kv_core::auth::Principal;
 use kv_core::listener::{Stream, close_with};
 use kv_core::metrics::{Interface, Operation, Outcome};
-use kv_core::watch::Encoder;
+use kv_core::watch::{Encoder, Watcher};
 use kv_core::{Error, Service};
 use runtime::time::timeout;
 use tokio::io::AsyncReadExt;
@@ -20,14 +20,14 @@ use super::failure;
 use super::outgoing::write_all;
 
 /// Sends all changes of a page in one frame.
-const ENCODER: Encoder = Encoder {
+pub(super) const ENCODER: Encoder = Encoder {
     name: "frames",
     encode: |_, changes, next| encode(&WatchEvent::Changes { changes, through: next.revision.saturating_sub(1) }),
 };
 /// The time limit for the client's request.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum size of a request, which is more than any valid range takes.
-const REQUEST_BYTES_MAX: usize = 64 << 10;
+pub(super) const REQUEST_BYTES_MAX: usize = 64 << 10;
 
 /// Why a watch ended.
 enum Ended {
@@ -40,11 +40,26 @@ enum Ended {
 
 impl From<Error> for Ended {
     fn from(error: Error) -> Ended {
-        Ended::With(match error {
-            Error::Compacted { first_revision } => WatchEvent::Compacted { first: first_revision },
-            error => WatchEvent::Failed(failure(error)),
-        })
+        Ended::With(final_event(error))
     }
+}
+
+pub(super) fn final_event(error: Error) -> WatchEvent {
+    match error {
+        Error::Compacted { first_revision } => WatchEvent::Compacted { first: first_revision },
+        error => WatchEvent::Failed(failure(error)),
+    }
+}
+
+/// Counts the start of a watch in the metrics.
+pub(super) async fn measured(
+    service: &Service,
+    start: impl Future<Output = Result<Watcher, Error>>,
+) -> Result<Watcher, Error> {
+    let timer = service.metrics().start_timer(Interface::Native, Operation::Watch);
+    let started = start.await;
+    timer.stop(started.as_ref().map_or_else(|error| Outcome::of_status(error.code().status()), |_| Outcome::Ok));
+    started
 }
 
 impl From<io::Error> for Ended {
@@ -97,10 +112,8 @@ async fn send_changes(
     request: WatchRequest,
     stream: &mut dyn Stream,
 ) -> Result<Infallible, Ended> {
-    let timer = service.metrics().start_timer(Interface::Native, Operation::Watch);
-    let started = unless_left(stream, service.watch().start(principal, request.range, request.from, ENCODER)).await?;
-    timer.stop(started.as_ref().map_or_else(|error| Outcome::of_status(error.code().status()), |_| Outcome::Ok));
-    let mut watcher = started?;
+    let start = service.watch().start(principal, request.range, request.from, ENCODER);
+    let mut watcher = unless_left(stream, measured(service, start)).await??;
     write_all(stream, &encode(&WatchEvent::Started { at: watcher.position() })?).await?;
     loop {
         let frame = unless_left(stream, watcher.next()).await??;
@@ -117,7 +130,7 @@ async fn unless_left<T>(stream: &mut dyn Stream, work: impl Future<Output = T>) 
     }
 }
 
-fn encode(event: &WatchEvent) -> Result<Vec<u8>, Error> {
+pub(super) fn encode(event: &WatchEvent) -> Result<Vec<u8>, Error> {
     let mut frame = Vec::new();
     // If this fails, it would fail on every node, so use an error code that the client does not retry.
     append_frame(event, &mut frame).map_err(|error| Error::refused(ErrorCode::TooLarge, error))?;

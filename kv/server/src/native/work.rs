@@ -57,7 +57,9 @@ fn results_of(service: &Service, principal: &Principal) -> MemoryPool {
 
 pub(super) async fn write(service: Arc<Service>, principal: Arc<Principal>, batch: WriteBatch<Write>) -> Done {
     let WriteBatch { requests, tags, bytes, result_bytes } = batch;
-    let (since, timeout) = (Instant::now(), tags.iter().map(|write| write.timeout).max().unwrap_or_default());
+    let since = Instant::now();
+    let deadline = tags.iter().map(|write| write.deadline.end()).min().unwrap_or(since);
+    let timeout = (deadline - since).min(service.settings().request_timeout);
     let reserved = match result_bytes {
         0 => Ok(Reservation::default()),
         // Box this future, to keep the futures of puts small.

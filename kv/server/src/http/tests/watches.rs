@@ -225,7 +225,7 @@ async fn invalid_event_ids_are_rejected() {
 async fn the_number_of_watches_is_limited() {
     let node = HttpFixture::new();
     let mut watches = Vec::new();
-    for _ in 0..kv_core::watch::WATCHERS_MAX {
+    for _ in 0..kv_core::watch::WATCH_CONNECTIONS_MAX {
         watches.push(node.watch("?from_revision=1", None).await);
     }
     let response = node.get("/v1/watch?from_revision=1").await;

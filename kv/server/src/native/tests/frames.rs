@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kv_api::wire::{ClientRequest, FrameReader, Leader, Requests, ServerMessage, append_frame};
+use kv_api::wire::{ClientRequest, FrameReader, Requests, ServerMessage, append_frame};
 use kv_core::testing::{FakeLog, anonymous};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::watch;
@@ -13,7 +13,7 @@ use crate::native::connection;
 struct RawClient {
     stream: DuplexStream,
     frames: FrameReader,
-    _senders: (watch::Sender<Leader>, watch::Sender<()>),
+    _stop: watch::Sender<()>,
 }
 
 impl RawClient {
@@ -22,16 +22,15 @@ impl RawClient {
     }
 
     fn connect_with_buffer(log: &std::sync::Arc<FakeLog>, buffer_bytes: usize) -> RawClient {
-        let ((stream, served), (leader, stop)) =
-            (tokio::io::duplex(buffer_bytes), (watch::Sender::default(), watch::Sender::new(())));
+        let ((stream, served), stop) = (tokio::io::duplex(buffer_bytes), watch::Sender::new(()));
         tokio::spawn(connection::serve(
             log.service(),
             anonymous(),
             Box::new(served),
-            leader.subscribe(),
+            Box::pin(futures_util::stream::pending()),
             stop.subscribe(),
         ));
-        RawClient { stream, frames: FrameReader::new(), _senders: (leader, stop) }
+        RawClient { stream, frames: FrameReader::new(), _stop: stop }
     }
 
     async fn exchange(&mut self, bytes: &[u8]) -> ServerMessage {
@@ -130,6 +129,6 @@ async fn a_removed_node_sends_no_client_to_the_leader_that_it_knew_last() {
     for (nodes, expected) in [([1, 2], Some(NodeId(2))), ([2, 3], None)] {
         log.status.lock().engine.membership = Membership::of_voters(nodes.map(member)).into();
         log.status.lock().engine.leader = Some(NodeId(2));
-        assert_eq!(crate::native::hello::leader(&log.service()).node, expected);
+        assert_eq!(crate::native::view::View::of(&log.service()).leader.node, expected);
     }
 }

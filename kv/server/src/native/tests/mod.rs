@@ -15,9 +15,15 @@ use kv_api::wire::{ClientRequest, Request};
 use kv_api::{Command, Expect, KeyRange, KvLimits, SessionId, SessionTag};
 use kv_core::Service;
 use kv_core::testing::{FakeLog, anonymous};
+use kv_core::write::Deadline;
+use runtime::time::Instant;
 
 use super::backlog::{Backlog, WINDOW};
 use super::pipeline::UNDIVIDED_WRITES_MAX;
+
+fn deadline() -> Deadline {
+    Deadline::new(Instant::now(), Instant::now() + Duration::from_secs(60))
+}
 
 struct Connection {
     service: Arc<Service>,
@@ -36,13 +42,16 @@ impl Connection {
     }
 
     fn push(&mut self, request: ClientRequest) -> Result<(), ErrorCode> {
-        let pushed = self.backlog.push(&self.service, &anonymous(), request, Duration::from_secs(1)).now_or_never();
+        let pushed =
+            self.backlog.push(&self.service, &anonymous(), request, Duration::from_secs(1), deadline()).now_or_never();
         pushed.expect("no limit is reached").map_err(|error| error.code())
     }
 
     /// Returns the ids and the size of the next batch.
     fn next_batch(&mut self) -> Option<(Vec<u64>, usize)> {
-        self.backlog.next_batch().map(|batch| (batch.tags.iter().map(|write| write.id).collect(), batch.bytes))
+        self.backlog
+            .next_batch(usize::MAX)
+            .map(|batch| (batch.tags.iter().map(|write| write.id).collect(), batch.bytes))
     }
 }
 

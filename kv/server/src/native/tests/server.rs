@@ -12,9 +12,9 @@ use kv_client::{Client, ClientError, KeyRange, Operation, TlsFiles, Txn};
 use kv_core::certificates::Certificates;
 use kv_core::listener::{Listener, ListenerConfig};
 use kv_core::testing::{FakeLog, Outcome};
+use runtime::task::JoinHandle;
 use tempfile::TempDir;
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
 use transport_quic::dev_certs;
 
 use crate::native;
@@ -53,7 +53,7 @@ impl Served {
         let server = native::spawn(
             listener.clone(),
             service,
-            tokio::runtime::Handle::current(),
+            runtime::task::Handle::current(),
             Box::pin(async { drop(stopped.await) }),
         );
         Served { certificates, log, listener, stop, server }
