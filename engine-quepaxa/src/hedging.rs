@@ -182,6 +182,10 @@ impl QuePaxaProtocol {
         }
         let earlier = self.commands.fence.replace(fence);
         self.commands.remove_if(|id, _| is_abandoned(&id) || earlier == Some(id));
+        // A leader's slots are decided in their order, or become void with its epoch.
+        if self.leader.is_some() {
+            return;
+        }
         let after = self.log.decided_through();
         self.commands.push(fence, Data::default(), self.log_time, after, self.now);
         if !self.is_connected() {

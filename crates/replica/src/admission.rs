@@ -11,7 +11,7 @@
 //!
 //! **The [`window`] follows the delay** of the proposals, and keeps the queues within the cluster short.
 //!
-//! **The queue is FIFO until a caller gives up in it, and then LIFO** (Maurer, "Fail at Scale", ACM Queue, 2015). A standing
+//! **The queue is FIFO until a caller gives up, and then LIFO** (Maurer, "Fail at Scale", ACM Queue, 2015). A standing
 //! FIFO queue would serve only the callers that are about to leave.
 
 #[cfg(test)]
@@ -29,7 +29,7 @@ use self::window::{Load, Sample, Window};
 
 /// A proposal is not admitted while the current delay exceeds this share of its remaining time.
 const LATE_SHARE: f64 = 0.75;
-/// The queue stays LIFO for this long after a caller has given up in it.
+/// The queue stays LIFO for this long after a caller has given up.
 const LIFO_TIME: Duration = Duration::from_secs(1);
 /// The most time to spare that an overloaded node demands, beyond the same time in flight.
 const SPARE_TIME_MAX: Duration = Duration::from_millis(500);
@@ -174,7 +174,13 @@ impl State {
                 self.last_applied_since = Some(since);
                 self.window.on_applied(Sample { load, entries, delay: now - since }, proposal.timeout, members.max(1));
             }
-            Ending::Abandoned => self.window.on_abandoned(load, now - since),
+            Ending::Abandoned => {
+                // A caller may be less patient than its timeout says, and have spent its time in the queue.
+                if !self.waiting.is_empty() {
+                    self.gave_up_at = Some(now);
+                }
+                self.window.on_abandoned(load, now - since);
+            }
             Ending::Rejected => {}
         }
     }

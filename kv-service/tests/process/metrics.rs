@@ -66,15 +66,19 @@ async fn metrics_show_requests_and_a_lost_peer(engine: &'static str) {
     client.put_if("k", "v", Expect::Version(9)).await.unwrap_err();
     client.get("k").await.unwrap();
     let found = samples(&cluster, leader);
-    for (operation, outcome) in [("put", "ok"), ("put", "rejected"), ("get", "ok"), ("watch", "ok"), ("session", "ok")]
-    {
+    for (operation, outcome) in [("put", "ok"), ("put", "rejected"), ("get", "ok"), ("session", "ok")] {
         let labels = format!(r#"interface="native",operation="{operation}",outcome="{outcome}""#);
         assert!(found[&format!("quorate_request_duration_seconds_sum{{{labels}}}")] > 0.0, "{labels}");
     }
-    for name in ["log_sync_duration_seconds_sum", "apply_duration_seconds_sum", "is_leader", "keys", "watches"] {
+    for name in ["log_sync_duration_seconds_sum", "apply_duration_seconds_sum", "is_leader", "keys"] {
         assert!(found[&format!("quorate_{name}")] > 0.0, "{name}");
     }
     assert_eq!(found["quorate_log_missing_entries"], 0.0);
+    // The client watches at any node.
+    let watched = (1..=3).map(|id| samples(&cluster, id)).find(|found| found["quorate_watches"] > 0.0).unwrap();
+    assert!(
+        watched[r#"quorate_request_duration_seconds_sum{interface="native",operation="watch",outcome="ok"}"#] > 0.0
+    );
 
     let peer = cluster.others(leader)[0];
     assert_eq!(samples(&cluster, peer)["quorate_is_leader"], 0.0);

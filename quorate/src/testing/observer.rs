@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{
-    AppliedState, DigestTask, Entry, LogIndex, NodeId, Payload, Record, SharedEntry, StateMachine, StoreError,
+    AppliedState, DigestTask, Entry, LogIndex, NodeId, Payload, Record, SharedEntry, StateMachine, StoreError, Tables,
     WriteTask, codec,
 };
 use parking_lot::Mutex;
@@ -36,6 +36,7 @@ pub(super) struct Observations {
 pub(super) struct Observed {
     pub(super) node: NodeId,
     pub(super) adapter: Adapter,
+    pub(super) tables: Arc<dyn Tables>,
     pub(super) hash_reply: fn(&[u8]) -> Result<u64, BoxError>,
     pub(super) observations: Arc<Mutex<Observations>>,
 }
@@ -115,6 +116,8 @@ impl StateMachine for Observed {
     }
 
     fn persisted(&self) -> Result<LogIndex, StoreError> {
+        // A small state never fills a memtable, and the log would never be trimmed.
+        self.tables.flush()?;
         self.adapter.persisted()
     }
 

@@ -231,11 +231,15 @@ impl<'a> World<'a> {
         // Without a tail, a node that lags behind a snapshot must install it.
         let builder = Builder::new(id, self.engine, Arc::new(Delayed(Arc::new(self.network.connect(id)))))
             .peers(self.stores.keys().map(|peer| (*peer, format!("node-{peer}:1"))))
-            .snapshots(SnapshotSettings::on_demand().with(|snapshots| snapshots.tail_entries = 0));
+            .snapshots(
+                SnapshotSettings::on_demand()
+                    .with(|it| (it.tail_entries, it.transfer.keep_log_for) = (0, Duration::ZERO)),
+            );
         let ready = builder.bind(store.clone()).await?.bootstrap().await?;
         let adapter = (self.program.open)(store.tables(), ready.founders())?;
         let (progress, observations) = (adapter.progress().clone(), self.observations.clone());
-        let mut machine = Observed { node: id, adapter, hash_reply: self.program.hash_reply, observations };
+        let mut machine =
+            Observed { node: id, adapter, tables: store.tables(), hash_reply: self.program.hash_reply, observations };
         machine.observe(|_| Ok(()))?;
         let node = process.spawn(async { ready.start_replica(machine, Reader::new(()), progress) }).await??;
         Ok((id, (process, node)))

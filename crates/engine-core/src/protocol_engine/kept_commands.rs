@@ -37,8 +37,10 @@ pub(super) struct KeptCommands {
     unsent_from: u64,
     // When the node last looked for late commands.
     checked_at: MonoTime,
-    // The newest fence, which makes the earlier fences needless.
+    // The newest fence in the list, which makes the earlier fences needless.
     fence: Option<RequestId>,
+    // A fence that is needed only if the ballot ends before a later command has done its work.
+    deferred_fence: Option<(RequestId, Serial)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -118,6 +120,7 @@ impl KeptCommands {
         let is_pending = command.is_some_and(|command| command.id == id);
         if is_pending {
             self.remove(serial.number);
+            self.deferred_fence.take_if(|(_, fence)| serial.pending_from >= fence.number);
         }
         is_pending
     }
@@ -129,18 +132,26 @@ impl KeptCommands {
 
     /// Replaces the commands whose ids are in this ascending list by a [fence](consensus_api::Input::Abandon). Their outcome stays unknown.
     pub(super) fn abandon(&mut self, ids: &[RequestId], fence: RequestId, committed: LogIndex) {
-        let is_abandoned = |id: &RequestId| ids.binary_search(id).is_ok();
-        if !self.list.iter().flatten().any(|command| is_abandoned(&command.id)) {
-            return;
+        let is_abandoned = |command: &Command| ids.binary_search(&command.id).is_ok();
+        let states = Vec::from_iter(self.list.iter().flatten().filter(|it| is_abandoned(it)).map(|it| it.state));
+        self.remove_if(|_, command| is_abandoned(command));
+        if states.iter().any(|state| *state != State::Appended) {
+            self.push_fence(fence, committed);
+        } else if !states.is_empty() {
+            // In this ballot, the fence would only follow the commands in the log.
+            self.deferred_fence = Some((fence, self.next_serial(committed)));
         }
+    }
+
+    fn push_fence(&mut self, fence: RequestId, committed: LogIndex) {
         let earlier = self.fence.replace(fence);
-        self.remove_if(|_, command| is_abandoned(&command.id) || earlier == Some(command.id));
+        self.remove_if(|_, command| earlier == Some(command.id));
         self.push(fence, Data::default(), self.next_serial(committed), State::Unsent);
     }
 
     /// Removes all commands, and returns their ids.
     pub(super) fn take_all(&mut self) -> Vec<RequestId> {
-        (self.first_number, self.bytes) = (self.next_number(), 0);
+        (self.first_number, self.bytes, self.deferred_fence) = (self.next_number(), 0, None);
         self.list.drain(..).flatten().map(|command| command.id).collect()
     }
 
@@ -149,6 +160,9 @@ impl KeptCommands {
         if std::mem::replace(&mut self.ballot, ballot) != ballot {
             self.list.iter_mut().flatten().for_each(|command| command.state = State::Unsent);
             self.unsent_from = 0;
+            if let Some((fence, serial)) = self.deferred_fence.take() {
+                self.push_fence(fence, serial.after);
+            }
         }
     }
 

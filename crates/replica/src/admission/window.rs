@@ -46,18 +46,32 @@ pub(super) struct Sample {
     pub(super) delay: Duration,
 }
 
+impl Sample {
+    fn has_delay_of(&self, earlier: &Sample) -> bool {
+        (earlier.delay..2 * earlier.delay).contains(&self.delay)
+    }
+}
+
 pub(super) struct Window {
     pub(super) limit: Load,
     base_delay: Duration,
     /// The last sample that has met hardly any queue.
     unqueued: Option<Sample>,
+    /// The first of the latest samples, if they have all exceeded the target.
+    first_late: Option<Sample>,
     /// The number of samples in a row that have used at most half of the window.
     light_samples: u32,
 }
 
 impl Default for Window {
     fn default() -> Window {
-        Window { limit: INITIAL, base_delay: Duration::ZERO, unqueued: None, light_samples: LIGHT_SAMPLES_MIN }
+        Window {
+            limit: INITIAL,
+            base_delay: Duration::ZERO,
+            unqueued: None,
+            first_late: None,
+            light_samples: LIGHT_SAMPLES_MIN,
+        }
     }
 }
 
@@ -70,12 +84,23 @@ impl Window {
         self.update_base_delay(sample, members as u64);
         let target = self.target().min((timeout / 2).max(QUEUE_DELAY));
         let factor = target.div_duration_f64(sample.delay.max(Duration::from_micros(1)));
-        self.limit = if factor < 1.0 {
-            sample.load.times(factor)
-        } else {
-            // All members may have measured the same free capacity. Each takes its share, or doubles its load.
-            self.limit.combine(sample.load.times((factor / members as f64).max(factor.min(2.0))), usize::max)
-        };
+        self.limit = if factor < 1.0 { self.shrunk(sample, factor) } else { self.grown(sample, factor, members) };
+    }
+
+    /// If less load has not shortened the delay, the base delay may be rising gradually. The window then drains to measure
+    /// it, as in BBR's ProbeRTT (Cardwell et al., ACM Queue, 2016).
+    fn shrunk(&mut self, sample: Sample, factor: f64) -> Load {
+        let first = self.first_late.get_or_insert(sample);
+        let is_in_vain = 8 * sample.entries < 7 * first.entries && sample.has_delay_of(first);
+        if is_in_vain { Load::default() } else { sample.load.times(factor) }
+    }
+
+    fn grown(&mut self, sample: Sample, factor: f64, members: usize) -> Load {
+        // If the same delay now meets the target, the earlier load was not its cause.
+        let restored =
+            self.first_late.take().filter(|first| sample.has_delay_of(first)).map_or(self.limit, |it| it.load);
+        // All members may have measured the same free capacity. Each takes its share, or doubles its load.
+        restored.combine(sample.load.times((factor / members as f64).max(factor.min(2.0))), usize::max)
     }
 
     /// Handles a proposal that has timed out, or whose caller has left, after `delay`.

@@ -140,7 +140,7 @@ impl Queue {
         let outcomes = jobs.join_all().await;
         let errors =
             BTreeSet::from_iter(outcomes.iter().filter_map(|outcome| outcome.as_ref().err()).map(String::as_str));
-        assert_eq!(errors, ["not applied: too many requests in flight; retry later"].into());
+        assert_eq!(errors, ["not applied: too many requests in flight; retry in a second"].into());
         self.acknowledged.lock().unwrap().extend(outcomes.into_iter().flatten());
     }
 

@@ -48,12 +48,18 @@ impl Contact {
         error
     }
 
-    /// Completes once the node has no leader, and is connected to too few voters to get one. A read need not time out then.
+    /// Completes once the node has had no leader for as long as an election may take, and is connected to too few voters to
+    /// get one. A read need not time out then.
     async fn isolated(&self) -> Error {
+        let mut led_at = Instant::now();
         loop {
             runtime::time::sleep(INTERVAL_MIN).await;
             let engine = self.backend.log.status().engine;
-            if let (None, Err(error)) = (engine.leader, self.backend.check_quorum(&engine)) {
+            if engine.leader.is_some() {
+                led_at = Instant::now();
+            } else if led_at.elapsed() >= 2 * self.backend.settings.election_timeout
+                && let Err(error) = self.backend.check_quorum(&engine)
+            {
                 return error;
             }
         }

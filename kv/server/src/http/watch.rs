@@ -42,10 +42,11 @@ pub(super) async fn watch(State(context): SharedContext, request: Request) -> Ap
     let from_revision = query.number(FROM_REVISION_PARAMETER)?;
     let from = last_event_id(request.headers())?.or(from_revision.map(WatchPosition::before));
     let range = KeyRange::prefix(query.bytes(PREFIX_PARAMETER).unwrap_or_default());
+    let wants_comments = single(request.headers(), KEEP_ALIVE_HEADER)?.is_some();
     let principal = principal()?;
     let watcher = context.service.watch().start(principal, range, from, ENCODER).await;
     let watcher = watcher.map_err(|error| context.error(error))?;
-    let mut response = Response::new(match request.headers().contains_key(KEEP_ALIVE_HEADER) {
+    let mut response = Response::new(match wants_comments {
         true => Body::from_stream(with_comments(Box::pin(body_of(watcher)))),
         false => Body::from_stream(body_of(watcher)),
     });

@@ -213,6 +213,7 @@ async fn the_document_lists_exactly_the_request_headers() {
         (ACKED_BELOW_HEADER, "\u{e9}"),
         (LAST_EVENT_ID_HEADER, "\u{e9}"),
         (TIMEOUT_HEADER, "\u{e9}"),
+        (kv_api::protocol::KEEP_ALIVE_HEADER, "\u{e9}"),
     ];
     for (method, path, operation) in document.operations() {
         let mut taken = BTreeSet::from([REQUEST_ID_HEADER.to_owned()]);

@@ -155,8 +155,7 @@ async fn the_watches_of_one_client_leave_connections_for_other_clients() {
     let served = Served::start().await;
     let client = served.client(Duration::from_secs(4)).await;
     let watches = join_all((0..CLIENTS_MAX).map(|_| client.watch("k", None))).await;
-    let rejected = watches.iter().filter(|watch| matches!(watch, Err(ClientError::TooManyWatches { .. })));
-    assert!(rejected.count() >= CLIENTS_MAX / 4 && watches.iter().any(Result::is_ok));
+    assert!(watches.iter().all(Result::is_ok));
     served.client(PATIENCE).await.get("k").await.unwrap();
 }
 
