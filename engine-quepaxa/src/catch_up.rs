@@ -13,6 +13,8 @@
 //! **From whom.** The source is the peer with the shortest round trip among those that are ahead. A heartbeat goes with
 //! the first request. Its reply does not wait behind the pages, so a source whose reply is overdue is slow or dead, and
 //! is replaced.
+//! The leader's pages share a link with its runs, and may repeat their values. On a full link the gap would grow for ever,
+//! so a node that falls further behind while it fetches from the leader prefers the other peers in that epoch.
 //!
 //! **Loss.** One request yields as many pages as a leader may have in flight. A request that is late is repeated, and
 //! the source then sends only an empty page behind the others. A source that stops responding is replaced by a peer
@@ -21,7 +23,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use consensus_api::{Lane, LogIndex, MonoTime, NodeId};
+use consensus_api::{Ballot, Lane, LogIndex, MonoTime, NodeId};
 
 use crate::QuePaxaProtocol;
 use crate::log_reads::{HELD_RANGES_MAX, pages_max};
@@ -43,11 +45,15 @@ pub(crate) struct CatchUp {
     standstill_ends_at: MonoTime,
     fetch: Option<Fetch>,
     requests: u64,
+    // The epoch whose leader has sent its pages too slowly.
+    congested_in: Option<Ballot>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Fetch {
     source: NodeId,
+    // When the fetch began, and by how many slots the source was ahead then.
+    began: (MonoTime, u64),
     // When the source must have shown that it responds. `NEVER` once it has.
     responds_by: MonoTime,
     // The request whose last page has not arrived, and when it or its latest page was sent or received.
@@ -58,7 +64,13 @@ struct Fetch {
 
 impl Default for CatchUp {
     fn default() -> CatchUp {
-        CatchUp { wanted_through: LogIndex::ZERO, standstill_ends_at: MonoTime::NEVER, fetch: None, requests: 0 }
+        CatchUp {
+            wanted_through: LogIndex::ZERO,
+            standstill_ends_at: MonoTime::NEVER,
+            fetch: None,
+            requests: 0,
+            congested_in: None,
+        }
     }
 }
 
@@ -123,6 +135,7 @@ impl QuePaxaProtocol {
             self.catch_up.wanted_through = self.catch_up.wanted_through.max(best);
             self.catch_up.standstill_ends_at = MonoTime::NEVER;
         }
+        self.check_congestion();
         let is_behind = self.catch_up.wanted_through > self.log.decided_through();
         let Some(source) = is_behind.then(|| self.choose_source()).flatten() else {
             (self.catch_up.fetch, self.catch_up.wanted_through) = (None, LogIndex::ZERO);
@@ -131,7 +144,8 @@ impl QuePaxaProtocol {
         if self.catch_up.source() != Some(source) {
             let round_trip = self.round_trip_to(source).min(self.config.timing.election_timeout);
             let responds_by = self.now + round_trip + self.delay.get();
-            self.catch_up.fetch = Some(Fetch { source, responds_by, request: None, paused_until: self.now });
+            let began = (self.now, self.gap_to(source));
+            self.catch_up.fetch = Some(Fetch { source, began, responds_by, request: None, paused_until: self.now });
             self.send_heartbeat(source);
         }
         let Some(fetch) = &mut self.catch_up.fetch else { return };
@@ -147,6 +161,21 @@ impl QuePaxaProtocol {
         let request = LearnRequest { nonce, from, held: held.take(HELD_RANGES_MAX).collect() };
         fetch.request = Some((request.clone(), self.now));
         self.send(source, Body::LearnRequest(request));
+    }
+
+    fn gap_to(&self, node: NodeId) -> u64 {
+        self.peers.get(&node).map_or(0, |peer| peer.decided_through.0.saturating_sub(self.log.decided_through().0))
+    }
+
+    fn check_congestion(&mut self) {
+        if let Some(Fetch { source, began: (at, gap), .. }) = self.catch_up.fetch
+            && self.followed() == Some(source)
+            && self.has_next_slot(source)
+            && self.now.since(at) >= self.config.timing.election_timeout
+            && self.gap_to(source) > gap
+        {
+            self.catch_up.congested_in = Some(self.log.epoch());
+        }
     }
 
     fn round_trip_to(&self, node: NodeId) -> Duration {
@@ -183,15 +212,17 @@ impl QuePaxaProtocol {
     /// Prefers the current source, then a working disk. Next come the peers that respond and need not send a snapshot,
     /// then the leader, and then the other peers that respond. The shortest round trip and the longest prefix break ties.
     fn choose_source(&self) -> Option<NodeId> {
+        let congested = self.followed().filter(|_| self.catch_up.congested_in == Some(self.log.epoch()));
         let kept = self.catch_up.fetch.as_ref().filter(|fetch| self.keeps_source(fetch)).map(|fetch| fetch.source);
         let preference = |&(node, decided_through): &(NodeId, LogIndex)| {
             let responds = self.has_responded(node, self.config.timing.election_timeout);
             let has_disk = self.peers.get(&node).is_some_and(|peer| !peer.state.waits_for_disk);
             let has_log = responds && self.has_next_slot(node);
             let is_usual = !has_log && self.is_usual_sender(node);
-            let speed =
-                (responds || is_usual).then(|| (has_disk, has_log, is_usual, Reverse(self.round_trip_to(node))));
-            (Some(node) == kept, speed, Some(node) == self.catch_up.source(), decided_through)
+            let is_congested = has_log && Some(node) == congested;
+            let speed = (responds || is_usual)
+                .then(|| (has_disk, has_log, !is_congested, is_usual, Reverse(self.round_trip_to(node))));
+            (Some(node) == kept && !is_congested, speed, Some(node) == self.catch_up.source(), decided_through)
         };
         let (best, _) = self.peers_ahead().max_by_key(preference)?;
         if !self.is_unresponsive_source(best) {
