@@ -152,8 +152,8 @@ impl Simulation<'_> {
 
     async fn switch(&self, name: &str, limit: Instant) -> Simulated<bool> {
         let missing = || invalid(format!("this engine cannot switch to {name}; leave it out of the case"));
-        let (engine, node) = serde_json::from_value::<EngineName>(name.into())
-            .ok()
+        let (engine, node) = (name.len() <= size_of::<EngineName>())
+            .then(|| EngineName::new(name))
             .zip(self.cluster.node(self.observer(None)))
             .ok_or_else(missing)?;
         let era = node.status().engine.ballot.era();

@@ -44,13 +44,14 @@ fn the_same_seeds_give_the_same_figures_with_any_engine_and_all_are_called_simul
 }
 
 #[test]
-fn every_engine_promotes_a_learner_and_removes_a_member() {
+fn every_engine_promotes_a_learner_removes_a_member_and_switches() {
     let workspace = Workspace::new(
         "subjects = ['raft', 'paxos', 'quepaxa']\n\
-         cases = [{ name = 'promote', event = 'promote' }, { name = 'remove', event = { remove = 3 } }]\n\
+         cases = [{ name = 'promote', event = 'promote' }, { name = 'remove', event = { remove = 3 } },\n\
+         { name = 'switch', event = 'switch' }]\n\
          defaults = { rate_per_s = 100, warmup_ms = 100, window_ms = 1000 }",
     );
-    assert!(said(workspace.simulate(1).output().unwrap(), true).contains("6 points, 0 failed"));
+    assert!(said(workspace.simulate(1).output().unwrap(), true).contains("9 points, 0 failed"));
     for point in workspace.experiment()["rounds"][0].as_array().unwrap() {
         assert!(point["figures"]["change_us"].as_f64().unwrap() < 500_000.0, "{point}");
     }

@@ -83,6 +83,8 @@ impl Plan {
             Fault::Overload(_) => 30_000,
             _ => 3_000 + random.below(11_000),
         });
+        // Many users make a failover expensive. A bottleneck serves too few puts to judge the fairness among so many.
+        let users = if matches!(fault, Fault::Slowdown(_) | Fault::Overload(_)) { 8 } else { 20 };
         let mut one_in = |count| random.below(count) == 0;
         Plan {
             fault,
@@ -91,7 +93,7 @@ impl Plan {
             is_gradual: one_in(2),
             nodes: if one_in(5) { 5 } else { 3 },
             has_balancer: one_in(3),
-            users: if one_in(4) { 8 } else { 0 },
+            users: if one_in(4) { users } else { 0 },
             idle_watches: if one_in(16) { 1200 } else { 0 },
             is_quiet: fault == Fault::Isolate && one_in(3),
         }
