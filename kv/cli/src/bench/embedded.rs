@@ -1,4 +1,4 @@
-//! The load generator within another program, such as a simulator. It handles no signals, and leaves its keys behind.
+//! The load generator within another program, such as a simulator. It handles no signals, records no history, and leaves its keys behind.
 
 use clap::{Args, FromArgMatches};
 use futures_util::future::LocalBoxFuture;
@@ -20,7 +20,8 @@ impl EmbeddedLoad {
             let parser = BenchArgs::augment_args(clap::Command::new("bench").no_binary_name(true));
             let matches = parser.mut_args(|flag| flag.env(None::<&'static str>)).try_get_matches_from(flags);
             let usage = |error: clap::Error| CliError::Usage(error.to_string().lines().take(1).collect());
-            let arguments = matches.and_then(|matches| BenchArgs::from_arg_matches(&matches)).map_err(usage)?;
+            let mut arguments = matches.and_then(|matches| BenchArgs::from_arg_matches(&matches)).map_err(usage)?;
+            arguments.history = None;
             let generator = Generator::connect(arguments).await?;
             generator.prepare().await.map(|()| EmbeddedLoad(generator))
         })

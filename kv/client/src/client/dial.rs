@@ -36,6 +36,9 @@ const STEP_TIMEOUT_MIN: Duration = Duration::from_millis(1500);
 const STEP_TIMEOUT_MAX: Duration = Duration::from_secs(10);
 /// The time between attempts at different nodes.
 const NODE_DELAY: Duration = Duration::from_millis(50);
+
+/// When the handshakes with a load balancer begin, as long as none has ended. It may have chosen a node that hangs.
+const BALANCER_DELAYS_MS: [u64; 5] = [0, 150, 300, 600, 1200];
 /// The minimum time limit for hellos with credentials: the node may hash a password, and ask the leader.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of watches that connect at a time. Hundreds of handshakes at once would delay the node's response
@@ -108,6 +111,8 @@ pub(super) struct Dialer {
     resolver: Resolver,
     /// The last password ticket that a node has issued.
     ticket: Mutex<Option<Secret>>,
+    /// The members that the last node has named. Any other address may be a load balancer.
+    members: Mutex<Option<Vec<String>>>,
     watch_dials: Semaphore,
 }
 
@@ -119,6 +124,7 @@ impl Dialer {
             step_timeout: (request_timeout / 4).clamp(STEP_TIMEOUT_MIN, STEP_TIMEOUT_MAX),
             resolver: Resolver::default(),
             ticket: Mutex::default(),
+            members: Mutex::default(),
             watch_dials: Semaphore::new(WATCH_DIALS_MAX),
         }
     }
@@ -158,8 +164,28 @@ impl Dialer {
     async fn resolve_and_connect(&self, connector: &TlsConnector, address: &str) -> Result<Connected, DialError> {
         let targets = self.step(address, self.resolver.resolve(address)).await?;
         let targets = targets.into_iter().map(|socket| Target::new(address, socket));
-        let attempts = targets.map(|target| self.connect(connector, address, target)).collect();
+        let attempts = targets.map(|target| self.connect_hedged(connector, address, target)).collect();
         first_success(attempts, staggered::ADDRESS_DELAY).await.1
+    }
+
+    async fn connect_hedged(
+        &self,
+        connector: &TlsConnector,
+        address: &str,
+        target: Target,
+    ) -> Result<Connected, DialError> {
+        let is_balancer = self.members.lock().as_ref().is_some_and(|members| members.iter().all(|it| it != address));
+        if !is_balancer {
+            return self.connect(connector, address, target).await;
+        }
+        let target = &target;
+        let attempts = BALANCER_DELAYS_MS.map(|delay_ms| {
+            Box::pin(async move {
+                runtime::time::sleep(Duration::from_millis(delay_ms)).await;
+                self.connect(connector, address, target.clone()).await
+            })
+        });
+        futures_util::future::select_all(attempts).await.0
     }
 
     async fn connect(&self, connector: &TlsConnector, address: &str, target: Target) -> Result<Connected, DialError> {
@@ -193,7 +219,10 @@ impl Dialer {
         let rejection = match exchanged.map_err(|_| late(address))?? {
             ServerHello::Welcome(welcome) => match cluster.filter(|client| *client != welcome.cluster) {
                 Some(client) => HelloRejection::OtherCluster { node: welcome.cluster, client },
-                None => return Ok((connected, welcome)),
+                None => {
+                    *self.members.lock() = Some(welcome.members.clone());
+                    return Ok((connected, welcome));
+                }
             },
             ServerHello::Rejected(rejection) => rejection,
             ServerHello::Unavailable(Failure { code, message }) => {

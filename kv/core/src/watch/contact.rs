@@ -34,18 +34,23 @@ impl Contact {
 
     /// Checks periodically that the node is in contact with the leader, and returns the error once it is not.
     pub(super) async fn lost(&self) -> Error {
-        let error = loop {
+        loop {
             runtime::time::sleep(self.interval()).await;
-            tokio::select! {
-            biased;
-            checked = self.check() => if let Err(error) = checked { return error },
-            error = self.isolated() => break Error::Partitioned(Box::new(error)), }
-        };
-        // A watch that resumes here is sent on at once. A running check will record its own outcome.
-        if let Ok(mut last) = self.last.try_lock() {
-            *last = Some((Instant::now(), Err(error.clone())));
+            let checked = tokio::select! {
+                biased;
+                checked = self.check() => checked,
+                error = self.isolated() => Err(Error::Partitioned(Box::new(error))),
+            };
+            if let Err(error) = checked {
+                // A watch that resumes here is sent on at once. A running check will record its own outcome.
+                if let Ok(mut last) = self.last.try_lock()
+                    && last.as_ref().is_none_or(|(at, _)| at.elapsed() >= self.interval())
+                {
+                    *last = Some((Instant::now(), Err(error.clone())));
+                }
+                return error;
+            }
         }
-        error
     }
 
     /// Completes once the node has had no leader for as long as an election may take, and is connected to too few voters to
@@ -58,9 +63,9 @@ impl Contact {
             if engine.leader.is_some() {
                 led_at = Instant::now();
             } else if led_at.elapsed() >= 2 * self.backend.settings.election_timeout
-                && let Err(error) = self.backend.check_quorum(&engine)
+                && let Err(cause) = self.backend.check_quorum(&engine)
             {
-                return error;
+                return cause;
             }
         }
     }

@@ -25,6 +25,14 @@ fn a_failure_names_the_command_that_replays_it() {
     assert!(failure.ends_with("cargo run --bin service-simulator -- --engine none --seeds 7 --trace"), "{failure}");
 }
 
+#[test]
+fn clients_get_past_a_balancer_that_still_chooses_a_paused_node() {
+    for engine in ENGINES {
+        pass(engine, 1026..1027);
+        pass(engine, 1058..1059);
+    }
+}
+
 mod long {
     #[test]
     #[ignore = "long"]
