@@ -136,7 +136,9 @@ impl Driver {
             Reason::Leader(_) => self.leader_due,
             Reason::Disconnected => self.dial_due,
             Reason::Leaderless => {
-                self.active.as_ref().and_then(|it| it.leader_loss.search_due()).unwrap_or(self.dial_due)
+                let due = self.active.as_ref().and_then(|it| it.leader_loss.search_due()).unwrap_or(self.dial_due);
+                // Each link counts its searches anew, so a client that moves through failing nodes must back off here.
+                if self.unhealthy_count == 0 { due } else { due.max(self.switch_due) }
             }
             Reason::Silent if self.unhealthy_count == 0 => self.dial_due,
             Reason::Silent | Reason::Unresponsive | Reason::Refusing => self.dial_due.max(self.switch_due),

@@ -101,10 +101,12 @@ async fn a_read_goes_to_the_next_node_after_any_failure() {
 
 #[tokio::test]
 async fn a_read_that_timed_out_may_be_repeated() {
-    let node = FakeHttpNode::start([Action::Hang, found()]).await;
+    let node = FakeHttpNode::start([Action::Hang]).await;
     let client = client_of(&[&node]);
     let options = ReadOptions { timeout: SHORT, ..ReadOptions::default() };
     assert_eq!(client.get(b"k", options).await, Err(HttpError::Timeout { waited_ms: 100 }));
+    // On a busy machine, the first request reaches the node only now, or never.
+    node.set_actions([found(), found()]);
     assert_eq!(get(&client).await, Ok(Some(1)));
 }
 

@@ -92,6 +92,11 @@ impl FakeHttpNode {
         node
     }
 
+    /// Replaces the remaining actions.
+    pub(crate) fn set_actions(&self, actions: impl IntoIterator<Item = Action>) {
+        self.script.lock().unwrap().actions = actions.into_iter().collect();
+    }
+
     pub(crate) fn probes(&self) -> usize {
         self.script.lock().unwrap().probes
     }
