@@ -47,6 +47,7 @@ pub(crate) struct CatchUp {
     requests: u64,
     // The epoch whose leader has sent its pages too slowly.
     congested_in: Option<Ballot>,
+    started_at: MonoTime,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -62,19 +63,18 @@ struct Fetch {
     paused_until: MonoTime,
 }
 
-impl Default for CatchUp {
-    fn default() -> CatchUp {
+impl CatchUp {
+    pub(crate) fn new(now: MonoTime) -> CatchUp {
         CatchUp {
             wanted_through: LogIndex::ZERO,
             standstill_ends_at: MonoTime::NEVER,
             fetch: None,
             requests: 0,
             congested_in: None,
+            started_at: now,
         }
     }
-}
 
-impl CatchUp {
     pub(crate) fn source(&self) -> Option<NodeId> {
         self.fetch.as_ref().map(|fetch| fetch.source)
     }
@@ -209,6 +209,15 @@ impl QuePaxaProtocol {
         self.followed() == Some(node) && self.peers.get(&node).is_some_and(is_near)
     }
 
+    /// Returns whether the peer would send a snapshot, although its leader may only be the last to connect to this new
+    /// process. The part of a snapshot that the previous process has received from that leader would be lost.
+    fn precedes_usual_sender(&self, node: NodeId) -> bool {
+        self.now.since(self.catch_up.started_at) < self.config.timing.election_timeout
+            && self.leader_heard_in != self.ballot
+            && !self.has_next_slot(node)
+            && self.peers.get(&node).is_some_and(|peer| peer.state.has_leader)
+    }
+
     /// Prefers the current source, then a working disk. Next come the peers that respond and need not send a snapshot,
     /// then the leader, and then the other peers that respond. The shortest round trip and the longest prefix break ties.
     fn choose_source(&self) -> Option<NodeId> {
@@ -224,7 +233,8 @@ impl QuePaxaProtocol {
                 .then(|| (has_disk, has_log, !is_congested, is_usual, Reverse(self.round_trip_to(node))));
             (Some(node) == kept && !is_congested, speed, Some(node) == self.catch_up.source(), decided_through)
         };
-        let (best, _) = self.peers_ahead().max_by_key(preference)?;
+        let (best, _) =
+            self.peers_ahead().filter(|(node, _)| !self.precedes_usual_sender(*node)).max_by_key(preference)?;
         if !self.is_unresponsive_source(best) {
             return Some(best);
         }

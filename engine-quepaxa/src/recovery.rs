@@ -16,6 +16,7 @@ use consensus_api::{
 };
 
 use crate::QuePaxaProtocol;
+use crate::catch_up::CatchUp;
 use crate::hedging_delay::HedgingDelay;
 use crate::log::Log;
 use crate::membership::Changes;
@@ -60,7 +61,7 @@ impl QuePaxaProtocol {
             queries: 0,
             quorum_reads: Default::default(),
             read_wait: None,
-            catch_up: Default::default(),
+            catch_up: CatchUp::new(now),
             served: BTreeMap::new(),
             last_log_read: Default::default(),
             snapshots_requested: BTreeMap::new(),

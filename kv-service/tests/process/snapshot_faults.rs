@@ -67,7 +67,12 @@ async fn a_damaged_snapshot_is_never_installed(engine: &'static str) {
     let mut test = SnapshotTest::start(engine).await;
     the_sender_detects_damage_on_its_disk(&mut test).await;
     the_receiver_detects_damage_in_transit(&mut test).await;
-    a_restarted_receiver_detects_damage_to_received_files(&mut test).await;
+    for round in 0.. {
+        assert!(round < ROUNDS_MAX, "no transfer is continued after a restart");
+        if a_restarted_receiver_detects_damage_to_received_files(&mut test).await {
+            break;
+        }
+    }
     test.finish().await;
 }
 
@@ -157,8 +162,10 @@ async fn the_receiver_detects_damage_in_transit(test: &mut SnapshotTest) {
 }
 
 /// The receiver crashes with most of the snapshot on its disk, and the files are damaged before it restarts.
-async fn a_restarted_receiver_detects_damage_to_received_files(test: &mut SnapshotTest) {
+/// Returns false if another node has taken over the transfer, whose snapshot has none of these files.
+async fn a_restarted_receiver_detects_damage_to_received_files(test: &mut SnapshotTest) -> bool {
     test.leave_follower_behind().await;
+    let senders = test.marks_of_others();
     let mark = test.start_follower();
     test.wait_for_step(Step::new("snapshot part received", 0.7), &[mark]).await.expect("most of it arrives");
     let follower = test.follower;
@@ -169,10 +176,15 @@ async fn a_restarted_receiver_detects_damage_to_received_files(test: &mut Snapsh
     assert!(received.len() > 1, "{received:?}");
     received.iter().for_each(|path| flip_bit(path, 100));
     let mark = test.start_follower();
-    let line = test.cluster.line(&[mark], "does not match its checksum").await;
-    assert!(names_data_file(&line), "{line}");
     test.follower_catches_up().await;
-    assert!(test.cluster.lines_since(mark).iter().any(|line| line.contains("replica::applier: snapshot installed")));
+    let has_logged = |mark: Mark, words| test.cluster.lines_since(mark).iter().any(|line| line.contains::<&str>(words));
+    assert!(has_logged(mark, "replica::applier: snapshot installed"));
+    let has_one_sender = senders.iter().filter(|mark| has_logged(**mark, "snapshot part sent")).count() == 1;
+    let is_continued = has_one_sender || has_logged(mark, "does not match its checksum");
+    if is_continued {
+        damage_is_logged(test, &[mark], "does not match its checksum").await;
+    }
+    is_continued
 }
 
 const RECEIVING: [Step; 6] = [
