@@ -14,7 +14,8 @@ pub struct Limits {
     pub inflight_bytes_max: usize,
     /// The maximum number of messages with entries that were sent to a peer and not acknowledged.
     pub inflight_messages_max: usize,
-    /// The maximum number of entries that a leader has proposed and not committed.
+    /// The maximum number of entries that a leader has proposed and not committed. As many commands of each node may
+    /// wait for these entries.
     pub uncommitted_entries_max: usize,
     /// The maximum size of the entries that a leader has proposed and not committed.
     pub uncommitted_bytes_max: usize,
@@ -22,7 +23,7 @@ pub struct Limits {
     pub cache_bytes_max: usize,
     /// The maximum size of the committed entries that wait for the state machine.
     pub unapplied_bytes_max: usize,
-    /// The maximum number of reads that wait for a read index.
+    /// The maximum number of reads of each node that wait for a read index.
     pub reads_max: usize,
 }
 

@@ -62,12 +62,6 @@ exemptions! {
     RemovedNode:
         "A request gets no response if its node is removed from the cluster meanwhile.",
         "Only members learn what is decided.";
-    ReadLimit:
-        "A node may keep rejecting reads as busy while as many reads wait as the configured limit allows.",
-        "Memory is bounded, and no protocol promises fairness under overload. Each waiting read has its own time limit.";
-    WriteLimit:
-        "A node may keep rejecting writes as busy while all configured slots are open and other writes are served.",
-        "Memory is bounded, and no protocol promises fairness under overload. Each waiting write has its own time limit.";
     ReplyInSnapshot:
         "A write gets no response if its node receives the entry only as part of a snapshot.",
         "A snapshot holds the state, not the replies. A client learns the reply by a retry in its session.";
@@ -77,9 +71,6 @@ exemptions! {
     ExpiryAfterElection:
         "A lease or a session may last three times its time to live if the leader changes meanwhile.",
         "The clocks of two nodes are not comparable, so a new leader must begin to count again.";
-    ExpiryUnderOverload:
-        "A lease may expire 50 ms later for each of up to ten times that the leader has no free slot for the expiry.",
-        "An expiry is a command, and the protocols bound their open slots.";
 }
 
 /// How often each exemption was used.

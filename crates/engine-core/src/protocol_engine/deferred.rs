@@ -1,15 +1,17 @@
-//! The repeated commands for which a leader has no capacity yet.
+//! The commands for which a leader has no slot yet.
 //!
-//! A command that was sent more than once cannot be rejected to its client. If the leader refused it, its origin would
-//! send it again a few heartbeats later, when new commands have taken the capacity again. Under overload it would starve.
-//! So the leader holds such a command, and appends it before any new command.
+//! They wait in one FIFO queue, in which every node has places. If the leader rejected them, each free slot would go to
+//! the next command that arrives, and the leader's own clients would starve those of a distant follower. A node is
+//! therefore refused only while commands of its own are waiting.
+//!
+//! A command that was sent more than once cannot be rejected to its client, so it may exceed its node's places.
 //!
 //! A new leader may get thousands of these commands at once. If it appended them in one step, it could miss its heartbeats
 //! and be replaced, and so could each successor. So it appends one slice for each completed write.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
-use consensus_api::{Entry, Limits, Payload, Protocol, Rejection};
+use consensus_api::{Entry, Limits, NodeId, Payload, Protocol, Rejection, RequestId};
 
 use super::ProtocolEngine;
 use super::kept_commands::State;
@@ -20,6 +22,8 @@ const SLICE_COMMANDS: usize = 256;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct DeferredCommands {
     queue: VecDeque<Proposal>,
+    // The number of queued commands of each node that has any.
+    counts: BTreeMap<NodeId, usize>,
     bytes: usize,
     // The number of earlier commands that were appended since the last completed write.
     in_slice: usize,
@@ -30,14 +34,34 @@ impl DeferredCommands {
         self.in_slice = 0;
     }
 
-    /// Holds a command, unless the held commands would already fill the leader's uncommitted bytes.
+    /// Holds a command, unless its node has used its places, or the held commands would already fill the leader's
+    /// uncommitted bytes. A node's first command always fits.
     pub(super) fn push(&mut self, proposal: Proposal, limits: &Limits) -> Result<(), Rejection> {
-        if self.bytes >= limits.uncommitted_bytes_max {
+        let count = self.counts.entry(proposal.id.origin).or_default();
+        let has_place = proposal.is_repeated || *count < limits.uncommitted_entries_max;
+        if *count > 0 && !(has_place && self.bytes < limits.uncommitted_bytes_max) {
             return Err(Rejection::Busy);
         }
+        *count += 1;
         self.bytes += size_bytes(&proposal);
         self.queue.push_back(proposal);
         Ok(())
+    }
+
+    /// Drops the commands whose ids are in this ascending list.
+    pub(super) fn abandon(&mut self, ids: &[RequestId]) {
+        for proposal in std::mem::take(&mut self.queue) {
+            match ids.binary_search(&proposal.id) {
+                Ok(_) => self.release(&proposal),
+                Err(_) => self.queue.push_back(proposal),
+            }
+        }
+    }
+
+    fn release(&mut self, proposal: &Proposal) {
+        self.bytes -= size_bytes(proposal);
+        self.counts.entry(proposal.id.origin).and_modify(|count| *count -= 1);
+        self.counts.retain(|_, count| *count > 0);
     }
 }
 
@@ -46,19 +70,28 @@ fn size_bytes(proposal: &Proposal) -> usize {
 }
 
 impl<P: Protocol> ProtocolEngine<P> {
+    /// At the leader, appends a new command behind the earlier commands. Without a free slot, the command waits if it
+    /// `may_wait`.
+    pub(super) fn append_or_defer(&mut self, proposal: Proposal, may_wait: bool) -> Result<(), Rejection> {
+        let payload = Payload::Hedged { id: proposal.id, data: proposal.data.clone(), serial: proposal.serial };
+        match self.append_earlier_commands().and_then(|()| self.append(payload)) {
+            Err(Rejection::Busy) if may_wait => self.deferred.push(proposal, &self.config.limits),
+            outcome => outcome,
+        }
+    }
+
     /// At the leader, appends the commands that cannot be rejected any more: those that this node has kept from earlier
-    /// ballots, and the deferred commands of its followers. Returns the reason if the protocol has refused one of them.
+    /// ballots, and the deferred commands. Returns the reason if the protocol has refused one of them.
     /// No new command may overtake it then.
     pub(super) fn append_earlier_commands(&mut self) -> Result<(), Rejection> {
         while self.deferred.in_slice < SLICE_COMMANDS {
             if let Some(Proposal { id, data, serial, .. }) = self.kept.next_unsent() {
                 self.append(Payload::Hedged { id, data, serial })?;
                 self.kept.mark_sent(State::Appended);
-            } else if let Some(proposal) = self.deferred.queue.front() {
-                let (Proposal { id, data, serial, .. }, bytes) = (proposal.clone(), size_bytes(proposal));
-                self.append(Payload::Hedged { id, data, serial })?;
+            } else if let Some(proposal) = self.deferred.queue.front().cloned() {
+                self.append(Payload::Hedged { id: proposal.id, data: proposal.data.clone(), serial: proposal.serial })?;
                 self.deferred.queue.pop_front();
-                self.deferred.bytes -= bytes;
+                self.deferred.release(&proposal);
             } else {
                 break;
             }

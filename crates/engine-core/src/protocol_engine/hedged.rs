@@ -74,6 +74,7 @@ impl<P: Protocol> ProtocolEngine<P> {
     /// Gives up commands. Otherwise a node that returns from a long partition would overwrite newer data with them.
     pub(super) fn on_abandon(&mut self, ids: &[RequestId], fence: RequestId) {
         self.kept.abandon(ids, fence, self.apply_queue.committed());
+        self.deferred.abandon(ids);
         self.protocol.abandon_commands(ids, fence);
         ids.iter().for_each(|id| _ = self.hedged.pending.remove(id));
     }

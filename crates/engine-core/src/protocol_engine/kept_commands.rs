@@ -58,7 +58,7 @@ pub(super) enum State {
     Unsent,
     Sent(MonoTime),
     Asked(MonoTime),
-    /// This node has appended the command as the leader, or the leader has reported it as committed.
+    /// This node has appended or deferred the command as the leader, or the leader has reported it as committed.
     Appended,
 }
 
@@ -84,6 +84,11 @@ impl KeptCommands {
             self.remove(self.first_number);
         }
         Ok(())
+    }
+
+    /// Returns whether this node's commands alone would leave a leader capacity for another.
+    pub(super) fn is_within(&self, limits: &Limits) -> bool {
+        self.list.len() < limits.uncommitted_entries_max && self.bytes < limits.uncommitted_bytes_max
     }
 
     /// Keeps the command that has the [next serial](Self::next_serial).

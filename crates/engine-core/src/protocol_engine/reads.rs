@@ -36,17 +36,23 @@ pub(super) struct ReadBatches {
     delegated_at: Option<MonoTime>,
     // The ids in all batches.
     ids: BTreeSet<RequestId>,
+    // The number of these ids for each node that has any.
+    counts: BTreeMap<NodeId, usize>,
 }
 
 impl ReadBatches {
     /// Adds a read. A duplicate of a waiting read is ignored, since both get the same response.
+    ///
+    /// The limit is for each node, so that the clients of one node cannot starve those of another.
     fn push(&mut self, id: RequestId, mode: ReadMode, reads_max: usize) -> Result<(), Rejection> {
         if self.ids.contains(&id) {
             return Ok(());
         }
-        if self.ids.len() >= reads_max {
+        let count = self.counts.entry(id.origin).or_default();
+        if *count >= reads_max {
             return Err(Rejection::Busy);
         }
+        *count += 1;
         self.ids.insert(id);
         self.waiting.entry(mode).or_default().push(id);
         Ok(())
@@ -108,7 +114,7 @@ impl ReadBatches {
 
     /// Removes the reads for which the leader has found an index first, and returns them.
     pub(super) fn complete_delegated(&mut self, ready: &[ReadReady]) -> Vec<ReadReady> {
-        let completed: Vec<ReadReady> = ready.iter().copied().filter(|read| self.ids.remove(&read.id)).collect();
+        let completed: Vec<ReadReady> = ready.iter().copied().filter(|read| self.remove(read.id)).collect();
         if !completed.is_empty() {
             let batches = self.waiting.values_mut().chain(self.started.values_mut().map(|(_, ids)| ids));
             batches.for_each(|batch| batch.retain(|id| self.ids.contains(id)));
@@ -117,8 +123,19 @@ impl ReadBatches {
         completed
     }
 
+    fn remove(&mut self, id: RequestId) -> bool {
+        let was_waiting = self.ids.remove(&id);
+        if let Some(count) = self.counts.get_mut(&id.origin).filter(|_| was_waiting) {
+            *count -= 1;
+            if *count == 0 {
+                self.counts.remove(&id.origin);
+            }
+        }
+        was_waiting
+    }
+
     fn forget(&mut self, ids: &[RequestId]) {
-        ids.iter().for_each(|id| assert!(self.ids.remove(id), "{id} is not in any batch"));
+        ids.iter().for_each(|id| assert!(self.remove(*id), "{id} is not in any batch"));
     }
 
     /// Removes the reads that need a leader. In a new era it removes all reads, since the new protocol does not know

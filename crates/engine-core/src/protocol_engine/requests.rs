@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   Propose ──▶ any node appends ──▶ append; the protocol routes it
-//!           ──▶ leader here?     ──▶ append and keep, or reject with Busy
+//!           ──▶ leader here?     ──▶ keep, and append or defer; or reject with Busy
 //!           ──▶ leader elsewhere ──▶ keep, and send a Forwarded::Propose with the leader's ballot
 //!           ──▶ no leader known  ──▶ reject with NoLeader
 //! ```
@@ -39,15 +39,13 @@ impl<P: Protocol> ProtocolEngine<P> {
         self.reject_if_failed(id, outcome);
     }
 
-    /// Keeps a new command of this node. A leader appends it at once, behind its earlier commands.
+    /// Keeps a new command of this node. A leader appends or [defers](super::deferred) it.
     fn keep_command(&mut self, id: RequestId, data: Data) -> Result<(), Rejection> {
-        if self.is_leader() {
-            self.append_earlier_commands()?;
-        }
         self.kept.reserve(&self.config.limits)?;
         let serial = self.kept.next_serial(self.apply_queue.committed());
         let state = if self.is_leader() {
-            self.append(Payload::Hedged { id, data: data.clone(), serial })?;
+            let proposal = Proposal { id, data: data.clone(), serial, is_repeated: false };
+            self.append_or_defer(proposal, self.kept.is_within(&self.config.limits))?;
             State::Appended
         } else {
             State::Unsent
@@ -110,16 +108,14 @@ impl<P: Protocol> ProtocolEngine<P> {
         }
     }
 
-    /// At the leader, appends a follower's command behind the earlier commands, or [defers](super::deferred) a repeated
-    /// command.
+    /// At the leader, appends a follower's command behind the earlier commands, or [defers](super::deferred) it.
     fn accept_proposal(&mut self, proposal: Proposal) -> Result<(), Rejection> {
         if proposal.is_repeated {
             self.deferred.push(proposal, &self.config.limits)?;
             // The command stays deferred if the protocol refuses it.
             return self.append_earlier_commands().or(Ok(()));
         }
-        self.append_earlier_commands()?;
-        self.append(Payload::Hedged { id: proposal.id, data: proposal.data, serial: proposal.serial })
+        self.append_or_defer(proposal, true)
     }
 
     /// Tells a follower what has become of the commands that it has sent to the leader of `ballot`.

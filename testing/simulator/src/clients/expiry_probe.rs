@@ -94,9 +94,8 @@ impl ExpiryProbe {
             }
         }
         if world.now().since(self.began_at) >= WARM_UP {
-            let backpressure = self.expirer.backpressure_time(world);
             for (kind, state) in &mut self.states {
-                *state = advance(world, self.holder, *kind, *state, backpressure)?;
+                *state = advance(world, self.holder, *kind, *state)?;
             }
         }
         Ok(self.states.iter().all(|(_, state)| matches!(state, State::Expired)))
@@ -107,13 +106,7 @@ fn leader_ballot(world: &World) -> Option<Ballot> {
     world.leader().and_then(|leader| world.status(leader)).map(|status| status.ballot)
 }
 
-fn advance(
-    world: &mut World,
-    holder: NodeId,
-    kind: Kind,
-    state: State,
-    backpressure: Duration,
-) -> Result<State, ClientError> {
+fn advance(world: &mut World, holder: NodeId, kind: Kind, state: State) -> Result<State, ClientError> {
     let now = world.now();
     // A linearizable read at any node sees at least what this node has applied.
     let latest = world.intact_members().into_iter().max_by_key(|node| world.applied(*node));
@@ -138,16 +131,13 @@ fn advance(
         }
         State::Granted { at, ballot, .. } => {
             let has_new_leader = leader_ballot(world) != ballot;
-            let (exemption, extension) = match has_new_leader {
-                true => (Exemption::ExpiryAfterElection, 2 * TTL + backpressure),
-                false => (Exemption::ExpiryUnderOverload, backpressure),
-            };
+            let extension = if has_new_leader { 2 * TTL } else { Duration::ZERO };
             let late = on_slowest_clock(at).saturating_sub(TTL + world.commit_time() * 2);
             if exists && late > LATE_MAX + extension {
                 return violated(format!("a {kind:?} of {TTL:?} still exists {:?} after its grant", now.since(at)));
             }
-            if !exists && late > LATE_MAX + STEP {
-                world.checks.exemptions.count(exemption);
+            if !exists && has_new_leader && late > LATE_MAX + STEP {
+                world.checks.exemptions.count(Exemption::ExpiryAfterElection);
             }
             if exists { state } else { State::Expired }
         }

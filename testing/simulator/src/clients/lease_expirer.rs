@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{MonoTime, RequestId, Role};
+use consensus_api::{MonoTime, Role};
 use kv_machine::Command;
 use kv_machine::mvcc::{self, LeaseCommand};
 
@@ -12,20 +12,13 @@ use super::propose::propose;
 use crate::world::World;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-const REJECTIONS_MAX: usize = 10;
 
 #[derive(Debug, Default)]
 pub(super) struct LeaseExpirer {
     pub(super) wakes_at: MonoTime,
-    requests: Vec<RequestId>,
 }
 
 impl LeaseExpirer {
-    /// Returns the time that was lost because a leader had no free slot for `Expire`, for a few such rejections.
-    pub(super) fn backpressure_time(&self, world: &World) -> Duration {
-        self.requests.iter().filter(|id| world.is_rejected(**id)).take(REJECTIONS_MAX).map(|_| POLL_INTERVAL).sum()
-    }
-
     pub(super) fn wake(&mut self, world: &mut World) -> Result<(), ClientError> {
         if self.wakes_at > world.now() {
             return Ok(());
@@ -37,7 +30,7 @@ impl LeaseExpirer {
                 && (expiry.is_due || expiry.leader != status.ballot)
             {
                 let expire = LeaseCommand::Expire { leader: status.ballot, due_before: expiry.now };
-                self.requests.extend(propose(world, node, Command::from(mvcc::Command::Lease(expire)))?);
+                propose(world, node, Command::from(mvcc::Command::Lease(expire)))?;
             }
         }
         Ok(())

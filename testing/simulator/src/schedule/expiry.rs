@@ -31,8 +31,7 @@ impl Run {
         })?;
         let delay = SpanUs::new(1000, 1000 * self.knobs.election_timeout_ms / DELAYS_PER_TIMEOUT);
         self.world.set_links(LinkFaults { delay, ..LinkFaults::default() });
-        // The leader rejects the command that expires leases if the writers take all its open slots.
-        let writer_count = random.below(WRITERS_MAX + 1).min(self.world.open_slots_max().saturating_sub(1));
+        let writer_count = random.below(WRITERS_MAX + 1);
         let mut any_member = || members[random.below(members.len() as u64) as usize];
         let writers: Vec<NodeId> = (0..writer_count).map(|_| any_member()).collect();
         let mut probe = ExpiryProbe::new(any_member(), writers, self.world.now());

@@ -14,7 +14,6 @@ use std::time::Duration;
 use consensus_api::{MonoTime, NodeId, ReadMode, Rejection};
 
 use super::run::{Run, RunError};
-use crate::exemptions::Exemption;
 use crate::world::request_log::RequestKind;
 
 /// A request is late after this many election timeouts, plus the time for the backlog.
@@ -50,7 +49,6 @@ impl Run {
         quorum: &BTreeSet<NodeId>,
     ) -> Result<bool, RunError> {
         let (now, timeout) = (self.world.now(), self.election_timeout());
-        self.exempt_overload(node, kind);
         let obligation = self.availability.obligations.remove(&(node, kind));
         let mut obligation = obligation.unwrap_or(Obligation { since: now, backlogs: Vec::new(), leaders: 0 });
         let has_new_leader =
@@ -86,22 +84,6 @@ impl Run {
             self.send_request(node, kind)?;
         }
         Ok(is_late)
-    }
-
-    /// Ends a series of rejections if a configured limit explains it. The limit on writes is an explanation only while
-    /// other writes are served.
-    fn exempt_overload(&mut self, node: NodeId, kind: RequestKind) {
-        let (now, timeout, slots) = (self.world.now(), self.election_timeout(), self.world.open_slots_max());
-        let log = &mut self.world.request_log;
-        let (is_at_limit, exemption) = match kind {
-            RequestKind::Write => {
-                (log.open_writes() as u64 >= slots && now.since(log.write_served_at()) < timeout, Exemption::WriteLimit)
-            }
-            _ => (log.open_reads() >= self.knobs.limits.reads_max, Exemption::ReadLimit),
-        };
-        if log.of(node, kind).rejected.take_if(|(_, reason)| is_at_limit && *reason == Rejection::Busy).is_some() {
-            self.world.checks.exemptions.count(exemption);
-        }
     }
 
     /// Returns since when a request has been open at this node, or since when the node has only rejected requests.

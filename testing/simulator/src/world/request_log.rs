@@ -81,26 +81,6 @@ impl RequestLog {
         open.fold((0, 0), |(count, total), open| (count + 1, total + (Entry::FLAT_BYTES + open.bytes) as u64))
     }
 
-    /// Returns the number of reads without a response, at all nodes.
-    pub(crate) fn open_reads(&self) -> usize {
-        let reads = self.requests.iter().filter(|((_, kind), _)| *kind != RequestKind::Write);
-        reads.map(|(_, requests)| requests.open.len()).sum()
-    }
-
-    /// Returns the number of writes without a response, at all nodes.
-    pub(crate) fn open_writes(&self) -> usize {
-        self.writes().map(|requests| requests.open.len()).sum()
-    }
-
-    /// Returns when any node has last served a write.
-    pub(crate) fn write_served_at(&self) -> MonoTime {
-        self.writes().map(|requests| requests.served_at).max().unwrap_or_default()
-    }
-
-    fn writes(&self) -> impl Iterator<Item = &Requests> {
-        self.requests.iter().filter(|((_, kind), _)| *kind == RequestKind::Write).map(|(_, requests)| requests)
-    }
-
     pub(crate) fn execution(&self, id: RequestId) -> Option<&(LogIndex, Bytes)> {
         self.executions.get(&id)
     }
