@@ -29,6 +29,9 @@ use crate::message::{Body, RunRecorded};
 use crate::open_slots::OpenSlots;
 use crate::proposal::{Proposal, Value};
 
+/// A link is congested if a run is in flight for this many queries. A leader counts one in each heartbeat interval.
+const CONGESTED_QUERIES: u64 = 20;
+
 /// The state of the process that leads the current epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Leader {
@@ -92,6 +95,14 @@ impl RecorderProgress {
             *bytes -= if is_removed { run.bytes } else { 0 };
             !is_removed
         });
+    }
+
+    /// Returns whether a run that the other peers have decided was sent before this query, and is still in flight.
+    ///
+    /// A queue on one link never drains while the other links carry a load that fills it. So the leader pauses, and the
+    /// peer fetches the slots that it misses meanwhile, which can take another link.
+    fn is_congested(&self, decided_through: LogIndex, query: u64) -> bool {
+        self.inflight.front().is_some_and(|run| run.last <= decided_through && run.sent_after < query)
     }
 
     /// Takes the entries of the next message, lost entries first, unless a limit is reached.
@@ -281,7 +292,9 @@ impl QuePaxaProtocol {
         let (mut messages, mut recent, mut is_notice_pending) = (Vec::new(), None, false);
         for (peer, progress) in &mut leader.recorders {
             let count_before = messages.len();
-            while let Some(entries) = progress.next_run(&leader.open, &self.config.limits, &mut recent) {
+            while !progress.is_congested(decided_through, self.queries.saturating_sub(CONGESTED_QUERIES))
+                && let Some(entries) = progress.next_run(&leader.open, &self.config.limits, &mut recent)
+            {
                 let (first, last) = (entries[0].index, entries.last_index().unwrap_or_default());
                 let run = SentRun { first, last, bytes: entries.size_bytes(), sent_after: self.queries };
                 progress.inflight_bytes += run.bytes;

@@ -121,3 +121,22 @@ fn a_source_that_has_just_become_slow_is_replaced_after_the_hedging_delay() {
     node.tick(4);
     assert_eq!(asked_for_values(&mut node), [3]);
 }
+
+#[test]
+fn a_restarted_node_waits_for_the_leader_before_it_asks_another_peer_for_a_snapshot() {
+    for (wait_ms, leader_connects, sender) in [(1, true, 1), (10_000, false, 3)] {
+        let mut node = follower();
+        node.restart(0);
+        let hear = |node: &mut QuePaxaNode, peer| {
+            let state =
+                NodeState { leads: peer == 1, has_leader: true, trimmed_through: LogIndex(5), ..NodeState::default() };
+            let progress = Progress { decided_through: LogIndex(9), epoch: EPOCH, leader_run: None };
+            node.receive(peer, Message { progress, ..message(Body::HeartbeatReply(state, node.now.micros)) });
+            node.receive(peer, Message { progress, ..message(Body::RecordRun(Default::default())) });
+            asked_for_values(node)
+        };
+        assert!(hear(&mut node, 3).is_empty());
+        node.advance_clock(wait_ms);
+        assert_eq!(hear(&mut node, if leader_connects { 1 } else { 3 }), [sender]);
+    }
+}
