@@ -156,6 +156,14 @@ pub trait ReplicatedLog: Send + Sync {
     /// Once `timeout` has passed or the future is dropped, this node does not send or propose the command again.
     async fn propose(&self, command: Bytes, timeout: Duration) -> Result<Applied, RequestError>;
 
+    /// Works like [`propose`](Self::propose), whose flow is zero. A flow is any number that stands for a client. An
+    /// overloaded node shares half of its capacity equally among the flows, so a client that retries at once cannot
+    /// starve a client that backs off.
+    async fn propose_in_flow(&self, flow: u64, command: Bytes, timeout: Duration) -> Result<Applied, RequestError> {
+        let _ = flow;
+        self.propose(command, timeout).await
+    }
+
     /// Returns the size in bytes up to which a caller should pack requests into one command. It shrinks under overload,
     /// when a larger command could not be applied in time.
     fn batch_bytes_max(&self) -> usize {

@@ -9,7 +9,7 @@ use sha2::{Digest, Sha256};
 
 use crate::StoreError;
 use crate::codec::{self, CodecError};
-use crate::ids::{LogId, first_half};
+use crate::ids::{LogId, LogIndex, first_half};
 use crate::membership::Membership;
 use crate::time::LogTime;
 
@@ -102,6 +102,13 @@ pub trait SnapshotStore: Send + Sync + 'static {
 
     /// Returns the stored snapshots, newest first.
     fn list(&self) -> Result<Vec<Arc<SnapshotManifest>>, StoreError>;
+
+    /// Returns the snapshots that may leave this node, newest first, or `None` while one is being prepared. If none of
+    /// them covers `at_least`, the caller has a snapshot taken, and asks again. The default offers every snapshot.
+    fn offer(&self, at_least: LogIndex) -> Result<Option<Vec<Arc<SnapshotManifest>>>, StoreError> {
+        let _ = at_least;
+        self.list().map(Some)
+    }
 
     /// Reads at most `bytes_max` bytes of a snapshot's stream, starting at `offset`. Returns no bytes at the end of the
     /// stream, and `None` if the snapshot no longer exists.

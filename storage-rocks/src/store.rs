@@ -185,6 +185,11 @@ impl RocksStore {
         files::write_note(&self.path.join(directory::PEER_STARTS), starts)
     }
 
+    /// Returns the data directory.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
     /// Returns whether the store was [marked](RocksStore::mark_has_users).
     pub fn has_users(&self) -> bool {
         self.ident.lock().1

@@ -12,13 +12,14 @@
 //! **The [`window`] follows the delay** of the proposals, and keeps the queues within the cluster short.
 //!
 //! **The queue is FIFO until a caller gives up, and then LIFO** (Maurer, "Fail at Scale", ACM Queue, 2015). A standing
-//! FIFO queue would serve only the callers that are about to leave.
+//! FIFO queue would serve only the callers that are about to leave. LIFO alone would serve each client by its rate of
+//! attempts, so every second proposal is the newest of the next flow in turn.
 
 #[cfg(test)]
 mod tests;
 mod window;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -37,9 +38,19 @@ const WAITING_MAX: usize = 65_536;
 /// A window holds this many batches, so that the stages of replication overlap.
 const BATCHES_PER_WINDOW: usize = 4;
 
+/// Whose proposal it is, and how large.
+#[derive(Clone, Copy)]
+pub(crate) struct Work {
+    pub(crate) flow: u64,
+    pub(crate) commands: usize,
+    pub(crate) bytes: usize,
+}
+
 #[derive(Clone, Copy)]
 struct Proposal {
+    flow: u64,
     bytes: usize,
+    commands: usize,
     timeout: Duration,
     deadline: Instant,
 }
@@ -71,7 +82,13 @@ struct State {
     window: Window,
     in_flight: BTreeMap<u64, InFlight>,
     in_flight_bytes: usize,
+    in_flight_commands: usize,
     waiting: BTreeMap<u64, (Proposal, oneshot::Sender<()>)>,
+    /// The flow and the number of each waiting proposal.
+    by_flow: BTreeSet<(u64, u64)>,
+    /// The flow that had the last turn, and whether the next admission is a turn.
+    last_flow: u64,
+    is_turn_of_flow: bool,
     last_number: u64,
     /// When the last applied proposal was admitted.
     last_applied_since: Option<Instant>,
@@ -90,8 +107,9 @@ impl Drop for Admitted<'_> {
         let (now, mut state) = (Instant::now(), self.admission.0.lock());
         if let Some(ended) = state.in_flight.remove(&self.number) {
             state.in_flight_bytes -= ended.proposal.bytes;
+            state.in_flight_commands -= ended.proposal.commands;
             state.correct_window(&ended, self.ending, now);
-        } else if state.waiting.remove(&self.number).is_some() {
+        } else if state.dequeue(self.number).is_some() {
             state.gave_up_at = Some(now);
         }
         state.admit_waiting(now);
@@ -100,14 +118,24 @@ impl Drop for Admitted<'_> {
 
 impl AdmissionControl {
     /// Waits until a proposal of this size may start. Returns `None` if the cluster is overloaded.
-    pub(crate) async fn admit(&self, bytes: usize, now: Instant, deadline: Instant) -> Option<Admitted<'_>> {
-        let (number, turn) = self.0.lock().add(Proposal { bytes, timeout: deadline - now, deadline }, now)?;
+    pub(crate) async fn admit(
+        &self,
+        Work { flow, commands, bytes }: Work,
+        now: Instant,
+        deadline: Instant,
+    ) -> Option<Admitted<'_>> {
+        let (number, turn) =
+            self.0.lock().add(Proposal { bytes, commands, flow, timeout: deadline - now, deadline }, now)?;
         let mut admitted = Admitted { admission: self, number, ending: Ending::Rejected };
         if let Some(turn) = turn {
             timeout((deadline - now) / 2, turn).await.ok()?.ok()?;
         }
         admitted.ending = Ending::Abandoned;
         Some(admitted)
+    }
+
+    pub(crate) fn batch_commands_max(&self) -> usize {
+        self.0.lock().window.limit.proposals / BATCHES_PER_WINDOW
     }
 
     /// See [`ReplicatedLog::batch_bytes_max`](consensus_api::ReplicatedLog::batch_bytes_max).
@@ -133,6 +161,7 @@ impl State {
         }
         let (sender, turn) = oneshot::channel();
         self.waiting.insert(self.last_number, (proposal, sender));
+        self.by_flow.insert((proposal.flow, self.last_number));
         Some((self.last_number, Some(turn)))
     }
 
@@ -147,21 +176,39 @@ impl State {
         let window = self.window.limit;
         // A proposal that later proposals have overtaken is lost, and does not measure the queue.
         let delay = now - oldest.since.max(self.last_applied_since.unwrap_or(oldest.since));
-        let fits = self.in_flight.len() < window.proposals && self.in_flight_bytes <= window.bytes;
+        let fits = self.in_flight_commands < window.proposals && self.in_flight_bytes <= window.bytes;
         fits && delay <= time_left.mul_f64(LATE_SHARE)
     }
 
     fn start(&mut self, number: u64, proposal: Proposal, now: Instant) {
         self.in_flight_bytes += proposal.bytes;
-        let load = Load { proposals: self.in_flight.len() + 1, bytes: self.in_flight_bytes };
+        self.in_flight_commands += proposal.commands;
+        let load = Load { proposals: self.in_flight_commands, bytes: self.in_flight_bytes };
         self.in_flight.insert(number, InFlight { proposal, since: now, load });
     }
 
+    fn dequeue(&mut self, number: u64) -> Option<(Proposal, oneshot::Sender<()>)> {
+        self.waiting.remove(&number).inspect(|(proposal, _)| _ = self.by_flow.remove(&(proposal.flow, number)))
+    }
+
+    fn next_waiting(&self, now: Instant) -> Option<u64> {
+        match (self.is_lifo(now), self.is_turn_of_flow) {
+            (false, _) => self.waiting.keys().next().copied(),
+            (true, false) => self.waiting.keys().next_back().copied(),
+            (true, true) => {
+                self.by_flow.range(..(self.last_flow, 0)).next_back().or(self.by_flow.last()).map(|it| it.1)
+            }
+        }
+    }
+
     fn admit_waiting(&mut self, now: Instant) {
-        loop {
-            let next = if self.is_lifo(now) { self.waiting.last_key_value() } else { self.waiting.first_key_value() };
-            let next = next.filter(|(_, (proposal, _))| self.has_room(*proposal, now)).map(|(number, _)| *number);
-            let Some((number, (proposal, turn))) = next.and_then(|it| self.waiting.remove_entry(&it)) else { return };
+        while let Some(number) = self.next_waiting(now).filter(|number| self.has_room(self.waiting[number].0, now))
+            && let Some((proposal, turn)) = self.dequeue(number)
+        {
+            if self.is_turn_of_flow {
+                self.last_flow = proposal.flow;
+            }
+            self.is_turn_of_flow = !self.is_turn_of_flow;
             self.start(number, proposal, now);
             // If the caller is leaving, its guard frees the place.
             let _ = turn.send(());

@@ -60,6 +60,24 @@ pub(crate) struct HashReport {
     pub(crate) version: u32,
 }
 
+/// No state has this index.
+const NO_STATE: LogIndex = LogIndex(u64::MAX);
+
+impl HashReport {
+    /// Adds the sender's [format](consensus_api::StateMachine::format). Version 0.1.0 would drop a report with another
+    /// field, but it ignores a hash at index zero.
+    pub(crate) fn with_format(mut self, format: u32) -> HashReport {
+        let carrier = AppliedHash { index: LogIndex::ZERO, hash: format.into(), state_hash: 0, state_index: NO_STATE };
+        self.hashes.extend((format > 0).then_some(carrier));
+        self
+    }
+
+    pub(crate) fn format(&self) -> u32 {
+        let carrier = self.hashes.last().filter(|last| last.state_index == NO_STATE);
+        carrier.and_then(|carrier| carrier.hash.try_into().ok()).unwrap_or(0)
+    }
+}
+
 /// The index at which two replicas agree, or the index at which they differ.
 type Outcome = Result<LogIndex, (LogIndex, Difference)>;
 
@@ -172,8 +190,8 @@ impl ConsistencyCheck {
         self.members.retain(|node, _| membership.is_voter(*node));
         let mut hashes = report.hashes.clone();
         if report.version != self.version {
-            // No state has this index, so only the entries are compared.
-            hashes.iter_mut().for_each(|hash| hash.state_index = LogIndex(u64::MAX));
+            // Only the entries are compared.
+            hashes.iter_mut().for_each(|hash| hash.state_index = NO_STATE);
         }
         let Some(outcome) = self.hashes.compare(&hashes).filter(|_| membership.is_voter(from)) else {
             return Ok(());

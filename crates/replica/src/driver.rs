@@ -143,6 +143,7 @@ pub(crate) struct SharedStatus {
     pub(crate) wanted_replies: Arc<WantedReplies>,
     pub(crate) admission: Arc<AdmissionControl>,
     pub(crate) versions: Arc<Versions>,
+    pub(crate) formats: Arc<Versions>,
 }
 
 impl SharedStatus {
@@ -160,6 +161,7 @@ impl SharedStatus {
             status,
             role,
             role_changed: Arc::default(),
+            formats: Arc::default(),
             applied_membership,
             counters,
             watchdog,
@@ -281,7 +283,8 @@ impl<E: Engine> Driver<E> {
     /// Sends the recent hashes, the position and the summary of the log to all members.
     fn send_reports(&self) {
         let EngineStatus { membership, commit_index, .. } = self.core.engine().status();
-        self.broadcast(&membership, &ReplicaMessage::AppliedHashes(self.consistency.report(&membership)));
+        let report = self.consistency.report(&membership).with_format(self.shared.formats.own());
+        self.broadcast(&membership, &ReplicaMessage::AppliedHashes(report));
         self.snapshots.report_position(membership.peers_of(self.node).collect());
         let stored = self.shared.counters.stored.try_lock();
         let summary = stored.map(|stored| LogSummary::of(&stored, commit_index, self.engines));
@@ -343,6 +346,7 @@ impl<E: Engine> Driver<E> {
                 if membership.contains(from) {
                     self.consistency.on_report(from, &report, &membership, leader)?;
                     self.shared.versions.on_report(from, report.version, &membership, clock::now());
+                    self.shared.formats.on_report(from, report.format(), &membership, clock::now());
                     self.record_lag(from, &report.hashes);
                 }
             }

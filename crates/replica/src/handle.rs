@@ -23,7 +23,7 @@ use consensus_api::{
 use runtime::time::{Instant, timeout_at};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::admission::{Admitted, Ending};
+use crate::admission::{Admitted, Ending, Work};
 use crate::clock;
 use crate::counters::ReplicaCounts;
 use crate::digest_worker::DigestReply;
@@ -103,6 +103,48 @@ impl Replica {
             pending_requests: self.pending.count() as u64,
             ..self.shared.counters.read()
         }
+    }
+
+    /// Works like [`propose`](ReplicatedLog::propose) for an entry that holds this many commands. Admission counts each
+    /// of them, because a state machine may need long for a few bytes.
+    ///
+    /// # Errors
+    /// Fails like [`propose`](ReplicatedLog::propose).
+    pub async fn propose_batch(
+        &self,
+        command: Bytes,
+        commands: usize,
+        timeout: Duration,
+    ) -> Result<Applied, RequestError> {
+        self.admit_and_propose(Work { flow: 0, commands: commands.max(1), bytes: command.len() }, command, timeout)
+            .await
+    }
+
+    async fn admit_and_propose(&self, work: Work, command: Bytes, timeout: Duration) -> Result<Applied, RequestError> {
+        let (since, deadline) = (Instant::now(), clock::now() + timeout);
+        let mut admitted = self.admit(work, since, timeout).await?;
+        let applied_before = self.shared.status.borrow().applied_index;
+        let request = |id| Request::Propose { id, data: command.clone(), deadline };
+        let outcome = self.request_reply(timeout.saturating_sub(since.elapsed()), OnNewLeader::Wait, request).await;
+        admitted.ending = match &outcome {
+            Ok(applied) => Ending::Applied {
+                entries: applied.index.0.saturating_sub(applied_before.0),
+                members: self.shared.status.borrow().engine.membership.members.len(),
+            },
+            Err(RequestError::Rejected(_)) => Ending::Rejected,
+            Err(_) => Ending::Abandoned,
+        };
+        outcome
+    }
+
+    /// Returns how many commands should share an entry under the current load. It may be zero.
+    pub fn batch_commands_max(&self) -> usize {
+        self.shared.admission.batch_commands_max()
+    }
+
+    /// Returns the lowest [format](consensus_api::StateMachine::format) of all members, or zero if one is unknown.
+    pub fn members_format(&self) -> u32 {
+        self.shared.formats.lowest(self.node, &self.shared.status.borrow().engine.membership, clock::now)
     }
 
     /// Sends one request and waits for its outcome. Returns `None` at the deadline, or once `abandoned` completes,
@@ -200,12 +242,12 @@ impl Replica {
     }
 
     /// Waits until a proposal may start. A rejection names the cause if another node could serve the proposal.
-    async fn admit(&self, bytes: usize, now: Instant, timeout: Duration) -> Result<Admitted<'_>, Rejection> {
+    async fn admit(&self, work: Work, now: Instant, timeout: Duration) -> Result<Admitted<'_>, Rejection> {
         if let Some(lag) = self.lag_of_state_machine(timeout / 2) {
             return Err(lag);
         }
         let applied_before = self.shared.status.borrow().applied_index;
-        self.shared.admission.admit(bytes, now, now + timeout).await.ok_or_else(|| {
+        self.shared.admission.admit(work, now, now + timeout).await.ok_or_else(|| {
             let (StatusSnapshot { engine, applied_index, .. }, waited) = (self.shared.read(), now.elapsed());
             if applied_index > applied_before || waited < self.attempt_timeout {
                 return Rejection::Busy;
@@ -283,20 +325,11 @@ pub(crate) fn millis(duration: Duration) -> u64 {
 #[async_trait]
 impl ReplicatedLog for Replica {
     async fn propose(&self, command: Bytes, timeout: Duration) -> Result<Applied, RequestError> {
-        let (since, deadline) = (Instant::now(), clock::now() + timeout);
-        let mut admitted = self.admit(command.len(), since, timeout).await?;
-        let applied_before = self.shared.status.borrow().applied_index;
-        let request = |id| Request::Propose { id, data: command.clone(), deadline };
-        let outcome = self.request_reply(timeout.saturating_sub(since.elapsed()), OnNewLeader::Wait, request).await;
-        admitted.ending = match &outcome {
-            Ok(applied) => Ending::Applied {
-                entries: applied.index.0.saturating_sub(applied_before.0),
-                members: self.shared.status.borrow().engine.membership.members.len(),
-            },
-            Err(RequestError::Rejected(_)) => Ending::Rejected,
-            Err(_) => Ending::Abandoned,
-        };
-        outcome
+        self.propose_batch(command, 1, timeout).await
+    }
+
+    async fn propose_in_flow(&self, flow: u64, command: Bytes, timeout: Duration) -> Result<Applied, RequestError> {
+        self.admit_and_propose(Work { flow, commands: 1, bytes: command.len() }, command, timeout).await
     }
 
     fn batch_bytes_max(&self) -> usize {

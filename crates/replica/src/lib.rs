@@ -80,6 +80,7 @@ mod snapshots;
 mod supervisor;
 #[doc(hidden)]
 pub mod testing;
+pub mod throttle;
 mod timer;
 pub mod transfer;
 mod transfer_task;
@@ -186,8 +187,12 @@ pub fn start<E: Engine>(config: ReplicaConfig, parts: Parts) -> Result<Replica, 
 
     let transport = parts.transport.clone();
     let pending = Arc::new(Pending::new(node, boot, requests_max));
-    let version = parts.machine.version();
-    let shared = SharedStatus { versions: Arc::new(Versions::new(version)), ..SharedStatus::of(&core, newest) };
+    let (version, format) = (parts.machine.version(), parts.machine.format());
+    let shared = SharedStatus {
+        versions: Arc::new(Versions::new(version)),
+        formats: Arc::new(Versions::new(format)),
+        ..SharedStatus::of(&core, newest)
+    };
     *shared.counters.stored.lock() = stored;
     shared.applied_membership.lock().clone_from(&applied.membership);
     let (completion_sender, completions) = mpsc::unbounded_channel();

@@ -21,6 +21,10 @@ impl Versions {
         Versions { own, reports: Mutex::default() }
     }
 
+    pub(crate) fn own(&self) -> u32 {
+        self.own
+    }
+
     pub(crate) fn on_report(&self, from: NodeId, version: u32, membership: &Membership, now: MonoTime) {
         let mut reports = self.reports.lock();
         reports.insert(from, (version, now));

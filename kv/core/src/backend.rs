@@ -139,11 +139,15 @@ impl Backend {
     /// the users have changed and nothing was applied.
     pub(crate) async fn propose(
         &self,
+        flow: u64,
         entry: Result<Bytes, CodecError>,
         timeout: Duration,
     ) -> Result<Option<Bytes>, Error> {
-        let applied =
-            self.log.propose(entry.map_err(too_large)?, timeout).await.map_err(|error| self.write_error(error))?;
+        let applied = self
+            .log
+            .propose_in_flow(flow, entry.map_err(too_large)?, timeout)
+            .await
+            .map_err(|error| self.write_error(error))?;
         Ok(Some(applied.reply).filter(|reply| *reply != AUTH_CHANGED_REPLY))
     }
 
@@ -208,7 +212,7 @@ mod tests {
     #[tokio::test]
     async fn a_write_that_cannot_be_encoded_was_not_applied() {
         let backend = FakeLog::alone().service().backend.clone();
-        let error = backend.propose(Err(CodecError::TooLarge { bytes: 1 }), Duration::ZERO).await.unwrap_err();
+        let error = backend.propose(0, Err(CodecError::TooLarge { bytes: 1 }), Duration::ZERO).await.unwrap_err();
         assert_eq!(error.code(), ErrorCode::TooLarge);
     }
 }

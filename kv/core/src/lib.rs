@@ -37,7 +37,6 @@ mod status;
 mod tasks;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
-mod throttle;
 pub mod watch;
 pub mod write;
 

@@ -146,7 +146,7 @@ impl Writer {
         let reply = if renewal::is_urgent(batch) {
             self.backend.propose_with_early_reply(entry, timeout).await?
         } else {
-            self.backend.propose(entry, timeout).await?
+            self.backend.propose(flow_of(batch), entry, timeout).await?
         };
         let Some(reply) = reply else { return Ok(None) };
         let replies = Replies::decode(&reply).map_err(|error| Unknown::InvalidReply(error.to_string()))?.replies;
@@ -227,4 +227,15 @@ fn prepare_sessions(principal: &Principal, permissions: &Permissions, batch: &mu
         }
     }
     audited
+}
+
+/// Returns the [flow](consensus_api::ReplicatedLog::propose_in_flow) of a batch. Each session of a client is a flow. So
+/// are all writes in the node's own sessions, and all writes without a session.
+fn flow_of(batch: &Batch) -> u64 {
+    match batch.requests.iter().find_map(|request| request.session) {
+        Some(tag) if tag.session.owner() == kv_api::SessionOwner::Node => u64::MAX,
+        // The cast keeps the position in the log at which the session was opened.
+        Some(tag) => (tag.session.0 >> 64) as u64,
+        None => 0,
+    }
 }

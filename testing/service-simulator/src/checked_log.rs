@@ -21,7 +21,11 @@ pub(crate) struct CheckedLog {
 #[async_trait]
 impl ReplicatedLog for CheckedLog {
     async fn propose(&self, command: Bytes, timeout: Duration) -> Result<Applied, RequestError> {
-        let applied = self.replica.propose(command, timeout).await?;
+        self.propose_in_flow(0, command, timeout).await
+    }
+
+    async fn propose_in_flow(&self, flow: u64, command: Bytes, timeout: Duration) -> Result<Applied, RequestError> {
+        let applied = self.replica.propose_in_flow(flow, command, timeout).await?;
         self.observed.fetch_max(applied.index.0, Ordering::Relaxed);
         Ok(applied)
     }

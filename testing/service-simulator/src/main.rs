@@ -69,7 +69,11 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     if arguments.trace {
         let clock: fn(&mut Writer<'_>) -> fmt::Result = |to| write!(to, "{:9.3?}", runtime::simulation::elapsed());
-        tracing_subscriber::fmt().with_timer(clock).with_ansi(false).with_env_filter("info,kv_client=debug").init();
+        tracing_subscriber::fmt()
+            .with_timer(clock)
+            .with_ansi(false)
+            .with_env_filter("info,kv_client=debug,admission=trace")
+            .init();
     }
     let engines = arguments.engine.as_deref().map_or(ENGINES.to_vec(), |engine| vec![engine]);
     let failures: u64 = engines.into_iter().map(|engine| run_all(&arguments, engine)).sum();

@@ -22,7 +22,10 @@ struct Server {
 impl Server {
     /// Returns the second in which the proposal was applied, and how long it was in flight.
     async fn propose(self: Rc<Self>) -> Option<(u64, Duration)> {
-        let mut admitted = self.admission.admit(100, Instant::now(), Instant::now() + TIMEOUT).await?;
+        let mut admitted = self
+            .admission
+            .admit(Work { flow: 0, commands: 1, bytes: 100 }, Instant::now(), Instant::now() + TIMEOUT)
+            .await?;
         let (since, applied_before) = (Instant::now(), self.applied.get());
         self.free_at.set(self.free_at.get().max(since) + 10 * MILLISECOND);
         wait_until(self.free_at.get() + Duration::from_millis((self.round_trip_ms)(elapsed().as_secs()))).await;
@@ -67,4 +70,33 @@ fn a_long_round_trip_is_no_overload_whether_it_comes_suddenly_or_gradually() {
     for (number, round_trip_ms) in courses.into_iter().enumerate() {
         assert_eq!(offer(60, round_trip_ms, TIMEOUT).len(), 2400, "course {number}");
     }
+}
+
+#[test]
+fn a_node_with_far_less_than_its_share_grows_although_its_proposals_are_late() {
+    let window_after = |proposals| {
+        let (mut window, load) = (Window::default(), Load { proposals, bytes: 100 * proposals });
+
+        window.on_applied(
+            Sample { load: Load { proposals: 64, bytes: 6400 }, entries: 1, delay: MILLISECOND },
+            TIMEOUT,
+            3,
+        );
+        window.on_applied(Sample { load, entries: 12, delay: 600 * MILLISECOND }, TIMEOUT, 3);
+        window.limit.proposals
+    };
+    assert_eq!([1, 2, 4, 9].map(window_after), [2, 3, 1, 2]);
+}
+
+#[test]
+fn a_flow_with_one_old_proposal_is_not_starved_by_a_flow_with_many_newer_proposals() {
+    let now = Instant::now();
+    let mut state = State { gave_up_at: Some(now), ..State::default() };
+    state.window.limit = Load::default();
+    for flow in [1, 2, 3].into_iter().chain([1; 50]) {
+        state.add(Proposal { flow, commands: 1, bytes: 0, timeout: TIMEOUT, deadline: now + TIMEOUT }, now);
+    }
+    state.window.limit.proposals = 7;
+    state.admit_waiting(now);
+    assert_eq!(Vec::from_iter(state.in_flight.into_keys()), [1, 2, 3, 50, 51, 52, 53]);
 }

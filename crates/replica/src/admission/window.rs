@@ -18,6 +18,7 @@ const INITIAL: Load = Load { proposals: 64, bytes: 256 << 10 };
 /// An amount of work. Either dimension can be the bottleneck.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Load {
+    /// The number of proposals. An entry that several commands share may count as that many.
     pub(super) proposals: usize,
     pub(super) bytes: usize,
 }
@@ -84,13 +85,22 @@ impl Window {
         self.update_base_delay(sample, members as u64);
         let target = self.target().min((timeout / 2).max(QUEUE_DELAY));
         let factor = target.div_duration_f64(sample.delay.max(Duration::from_micros(1)));
-        self.limit = if factor < 1.0 { self.shrunk(sample, factor) } else { self.grown(sample, factor, members) };
+        self.limit =
+            if factor < 1.0 { self.shrunk(sample, factor, members) } else { self.grown(sample, factor, members) };
+        tracing::trace!(target: "admission", ?sample, ?target, limit = ?self.limit, "window corrected");
     }
 
     /// If less load has not shortened the delay, the base delay may be rising gradually. The window then drains to measure
     /// it, as in BBR's ProbeRTT (Cardwell et al., ACM Queue, 2016).
-    fn shrunk(&mut self, sample: Sample, factor: f64) -> Load {
+    ///
+    /// The nodes measure different base delays, and the node with the highest target would take the whole capacity. So a
+    /// node with less than two thirds of an equal share adds a proposal, and leaves the shrinking to the others.
+    fn shrunk(&mut self, sample: Sample, factor: f64, members: usize) -> Load {
         let first = self.first_late.get_or_insert(sample);
+        let Load { proposals, bytes } = sample.load;
+        if 3 * (members * proposals) as u64 <= 2 * sample.entries {
+            return Load { proposals: proposals + 1, bytes: bytes + bytes / proposals };
+        }
         let is_in_vain = 8 * sample.entries < 7 * first.entries && sample.has_delay_of(first);
         if is_in_vain { Load::default() } else { sample.load.times(factor) }
     }

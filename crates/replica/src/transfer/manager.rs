@@ -72,8 +72,9 @@ impl<N: SnapshotStore + ?Sized> TransferManager<N> {
         if is_cooling_down || self.sending.contains_key(&request.to) {
             return;
         }
-        let kept = match self.store.list() {
-            Ok(kept) => kept,
+        let kept = match self.store.offer(request.at_least) {
+            Ok(Some(kept)) => kept,
+            Ok(None) => return,
             Err(error) => return tracing::warn!(%error, "kept snapshots not listed"),
         };
         let is_suitable = |manifest: &&Arc<SnapshotManifest>| {

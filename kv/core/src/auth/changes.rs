@@ -114,7 +114,7 @@ impl Auth {
             if !(relies_on_root && root.is_some_and(|root| root.password.is_some())) {
                 check_lock_out(principal, &state, change)?;
             }
-            if self.backend.propose(entry, left()).await?.is_some() {
+            if self.backend.propose(0, entry, left()).await?.is_some() {
                 return Ok(state.version + 1);
             }
         }

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use kv_api::protocol::Consistency;
 use parking_lot::Mutex;
+use replica::throttle::Throttle;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::Backend;
 use crate::error::Error;
 use crate::limit::Limit;
-use crate::throttle::Throttle;
 
 /// The maximum number of reads that wait for a barrier, whether it has started or not.
 const READS_MAX: usize = 65_536;

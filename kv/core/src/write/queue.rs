@@ -10,7 +10,7 @@
 //! | | [once](WriteQueue::proposing_once) | [with retries](WriteQueue::with_retries) |
 //! | --- | --- | --- |
 //! | an entry gets no reply | the outcome is unknown | it is repeated in a [session](super::node_session) |
-//! | no permit is free | the writes wait [briefly](crate::throttle) | the writes wait, because sessions are limited |
+//! | no permit is free | the writes wait [briefly](replica::throttle) | the writes wait for 100 ms, and then for a session |
 //! | the deadlines within an entry, of which the earliest counts | differ by at most 10 ms | are [close](Deadline::is_close_to) |
 
 use std::sync::Arc;
@@ -21,22 +21,22 @@ use futures_util::future::join_all;
 use kv_api::{Batch, Quantity, Reply, SessionLimit};
 use kv_machine::AuthState;
 use parking_lot::Mutex;
+use replica::throttle::{DEADLINE_SPREAD_MAX, PROPOSAL_PERMITS, Started, Throttle};
 use runtime::time::{Instant, timeout_at};
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 use super::node_session::NodeSession;
 use super::waiter::{Response, Waiter, all_left};
 use super::{Admitted, Batcher, Deadline, WriteBatch, Writer};
 use crate::error::{Error, Unknown};
 use crate::memory::Reservation;
-use crate::throttle::{Started, Throttle};
 
-/// The number of proposals in progress at which further writes wait.
-const PERMITS: usize = 2;
-/// The same number for a queue with retries, in which each proposal has a session.
-const SESSIONS_MAX: usize = 4;
-/// The maximum difference between the deadlines in an entry that is proposed once.
-const DEADLINE_SPREAD_MAX: Duration = Duration::from_millis(10);
+/// The number of proposals in progress at which further writes wait in a queue with retries, and how long they wait.
+const RETRYING_PERMITS: usize = 4;
+const PERMIT_WAIT_MAX: Duration = Duration::from_millis(100);
+/// Each of those proposals has a session. An overloaded node admits its newest proposals first, so if all sessions waited
+/// for admission, the other APIs would starve this queue.
+const SESSIONS_MAX: usize = 32;
 
 /// The writes that wait for a shared entry.
 pub(super) struct WriteQueue {
@@ -46,18 +46,29 @@ pub(super) struct WriteQueue {
     waiting: Mutex<Vec<(Admitted, Waiter)>>,
     /// The sessions that have no batch, or `None` if the queue proposes each entry once.
     idle_sessions: Option<Mutex<Vec<NodeSession>>>,
+    session_permits: Semaphore,
 }
 
 impl WriteQueue {
     /// Creates a queue that never repeats an entry.
     pub(super) fn proposing_once() -> Arc<WriteQueue> {
-        Arc::new(WriteQueue { throttle: Throttle::new(PERMITS), waiting: Mutex::default(), idle_sessions: None })
+        Arc::new(WriteQueue {
+            throttle: Throttle::new(PROPOSAL_PERMITS),
+            waiting: Mutex::default(),
+            idle_sessions: None,
+            session_permits: Semaphore::new(0),
+        })
     }
 
     /// Creates a queue that repeats an entry without a reply, and still executes each write at most once.
     pub(super) fn with_retries() -> Arc<WriteQueue> {
-        let (throttle, idle_sessions) = (Throttle::new(SESSIONS_MAX), Some(Mutex::default()));
-        Arc::new(WriteQueue { throttle, waiting: Mutex::default(), idle_sessions })
+        let (throttle, idle_sessions) = (Throttle::new(RETRYING_PERMITS), Some(Mutex::default()));
+        Arc::new(WriteQueue {
+            throttle,
+            waiting: Mutex::default(),
+            idle_sessions,
+            session_permits: Semaphore::new(SESSIONS_MAX),
+        })
     }
 
     /// Returns a permit for an entry that the caller proposes itself, if the queue is idle.
@@ -99,11 +110,13 @@ impl WriteQueue {
             return;
         };
         let first_due = self.waiting.lock().first().map_or_else(Instant::now, |(_, first)| first.deadline.start_by());
-        let mut first_permit = timeout_at(first_due, self.throttle.permits.acquire()).await.ok();
+        let _started =
+            timeout_at(first_due.min(Instant::now() + PERMIT_WAIT_MAX), self.throttle.permits.acquire()).await;
+        let mut first_permit = timeout_at(first_due, self.session_permits.acquire()).await.ok();
         join_arrived().await;
         let mut proposals = Vec::new();
         for batch in self.take_batches(&writer, None) {
-            let (permit, permits, writer) = (first_permit.take(), &self.throttle.permits, &writer);
+            let (permit, permits, writer) = (first_permit.take(), &self.session_permits, &writer);
             proposals.push(async move {
                 let due = batch.tags.iter().map(|waiter| waiter.deadline.start_by()).max().unwrap_or(first_due);
                 let permit = match permit {

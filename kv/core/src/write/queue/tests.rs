@@ -5,11 +5,11 @@
 use consensus_api::Rejection;
 use kv_api::{Command, Expect, Replies};
 use kv_machine::AuthChange;
+use replica::throttle::WAIT_MAX;
 
 use super::*;
 use crate::error::AuthError;
 use crate::testing::{FakeLog, Outcome, anonymous};
-use crate::throttle::WAIT_MAX;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -25,7 +25,7 @@ fn written(version: u64) -> Result<Reply, Error> {
 async fn under_load(log: &Arc<FakeLog>, commands: Vec<(Command, Duration)>) -> Vec<Result<Reply, Error>> {
     let (service, principal) = (log.service(), anonymous());
     let writer = service.write();
-    let _permits = writer.queue.throttle.permits.try_acquire_many(PERMITS as u32).unwrap();
+    let _permits = writer.queue.throttle.permits.try_acquire_many(PROPOSAL_PERMITS as u32).unwrap();
     join_all(commands.into_iter().map(|(command, timeout)| writer.execute(&principal, command.into(), timeout))).await
 }
 
@@ -49,7 +49,7 @@ async fn groups_of_writes_share_an_entry_and_only_the_unexecuted_write_is_propos
     let log = FakeLog::alone();
     let (service, principal) = (log.service(), anonymous());
     let writer = service.write();
-    let _permits = writer.queue.throttle.permits.try_acquire_many(PERMITS as u32).unwrap();
+    let _permits = writer.queue.throttle.permits.try_acquire_many(PROPOSAL_PERMITS as u32).unwrap();
     let mut replies = [7, 8, 9, 10].map(|version| written(version).unwrap());
     replies[2] = Reply::SessionFull { limit: SessionLimit::Entry };
     *log.reply.lock() = Some(Replies { replies: replies.to_vec() }.encode().unwrap());

@@ -11,28 +11,35 @@ use runtime::time::{Instant, timeout_at};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// The maximum time between the starts of two batches while requests wait.
-pub(crate) const WAIT_MAX: Duration = Duration::from_millis(5);
+pub const WAIT_MAX: Duration = Duration::from_millis(5);
 
-pub(crate) struct Throttle {
+/// The number of proposals in progress at which further commands wait.
+pub const PROPOSAL_PERMITS: usize = 2;
+/// The maximum difference between the deadlines of commands that share an entry. The earliest deadline counts.
+pub const DEADLINE_SPREAD_MAX: Duration = Duration::from_millis(10);
+
+/// Paces the batches of one queue.
+pub struct Throttle {
     /// One permit for each batch that may be in progress before further batches wait.
-    pub(crate) permits: Semaphore,
+    pub permits: Semaphore,
     permits_max: usize,
     last_start: Mutex<Instant>,
 }
 
 /// A batch in progress. Drop it when the batch has finished.
-pub(crate) struct Started<'a> {
+pub struct Started<'a> {
     _permit: Option<SemaphorePermit<'a>>,
 }
 
 impl Throttle {
-    pub(crate) fn new(permits: usize) -> Throttle {
+    /// Creates a throttle that lets this many batches start without a wait.
+    pub fn new(permits: usize) -> Throttle {
         Throttle { permits: Semaphore::new(permits), permits_max: permits, last_start: Mutex::new(Instant::now()) }
     }
 
     /// Starts a batch if no other batch holds a permit. Otherwise more requests are likely to follow, and a single
     /// request should not take the next permit from them.
-    pub(crate) fn try_start(&self) -> Option<Started<'_>> {
+    pub fn try_start(&self) -> Option<Started<'_>> {
         if self.permits.available_permits() < self.permits_max {
             return None;
         }
@@ -40,7 +47,7 @@ impl Throttle {
     }
 
     /// Waits until a batch may start.
-    pub(crate) async fn start(&self) -> Started<'_> {
+    pub async fn start(&self) -> Started<'_> {
         let due = *self.last_start.lock() + WAIT_MAX;
         let permit = match self.permits.try_acquire() {
             Ok(permit) => Some(permit),
