@@ -1,6 +1,7 @@
 //! Replicates a state machine with Raft, Multi-Paxos or QuePaxa, durably and over the network.
 //!
-//! Implement [`InMemoryStateMachine`] or [`OnDiskStateMachine`], start a [`Node`] on each machine with a [`Builder`], and
+//! Implement [`InMemoryStateMachine`], [`OnDiskStateMachine`] or [`DatabaseStateMachine`],
+//! start a [`Node`] on each machine with a [`Builder`], and
 //! propose commands at any node. `docs/embedding.md` leads through a whole program.
 //!
 //! ```
@@ -62,13 +63,14 @@ pub use replica::{Difference, Divergence, FatalError, SnapshotSettings};
 
 pub use engine::{MULTI_PAXOS, QUEPAXA, RAFT};
 pub use machine::{
-    BoxError, Context, InMemoryStateMachine, Machine, MachineError, OnDisk, OnDiskStateMachine, Records, Snapshot,
+    BoxError, Context, Database, DatabaseStateMachine, InMemoryStateMachine, Machine, MachineError, Metadata, OnDisk,
+    OnDiskStateMachine, OwnDatabase, Records, Snapshot, WriteSnapshot,
 };
 #[cfg(feature = "quic")]
 pub use node::Security;
 pub use node::{
-    Builder, JoinRequest, JoinTicket, Listening, MembershipError, Node, OldClusterError, ParseJoinError, Ready,
-    StartError, StatusWatch, StopError,
+    BackupError, Builder, JoinRequest, JoinTicket, Listening, MembershipError, Node, OldClusterError, ParseJoinError,
+    Ready, StartError, StatusWatch, StopError,
 };
 // The recovery of the key-value service needs this.
 #[cfg(feature = "quic")]

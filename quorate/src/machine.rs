@@ -7,43 +7,61 @@
 //!                         tables: the applied state, the sessions, the saved state        Reader
 //! ```
 //!
-//! A program implements [`InMemoryStateMachine`] or [`OnDiskStateMachine`].
+//! A program implements [`InMemoryStateMachine`], [`OnDiskStateMachine`] or [`DatabaseStateMachine`].
 
 mod adapter;
+mod batch;
 mod checkpoint;
+mod database;
+mod empty_ranges;
 pub(crate) mod encoding;
 mod envelope;
 mod error;
 mod executor;
 mod fingerprint;
+mod format;
+mod full_snapshots;
 mod in_memory;
+mod initial_state;
+mod metadata;
 mod on_disk;
+mod own_database;
 mod reader;
 mod records;
 mod sessions;
+mod shape;
 mod snapshot;
 mod state_hash;
 mod tables;
 #[cfg(test)]
 mod tests;
 
+use std::path::Path;
 use std::sync::Arc;
 
 use consensus_api::{LogIndex, LogTime, StoreError, Tables};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub(crate) use adapter::{Adapter, Progress};
+pub(crate) use adapter::{Adapter, Environment, Progress};
+pub(crate) use batch::{BatchedCommand, CommandBatch};
+pub use database::{Database, Metadata, WriteSnapshot};
 pub(crate) use envelope::{AGE_MAX, Envelope, Outcome, SessionId};
 pub use error::MachineError;
 use executor::Executor;
+pub(crate) use executor::MachineKind;
 pub(crate) use fingerprint::fingerprint;
+pub(crate) use format::Format;
+pub(crate) use full_snapshots::FullSnapshots;
 pub use in_memory::InMemoryStateMachine;
 pub use on_disk::{OnDisk, OnDiskStateMachine};
+pub use own_database::{DatabaseStateMachine, OwnDatabase};
 pub(crate) use reader::Reader;
 pub use records::Records;
 pub(crate) use sessions::KEYS_MAX;
 pub use snapshot::Snapshot;
+#[cfg(feature = "rocksdb")]
+pub(crate) use tables::strip_cluster_state;
 pub use tables::{TABLES, read_applied};
 
 /// Any error that can be sent to another thread.
@@ -53,7 +71,8 @@ pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Context {
-    /// The index of the entry. It grows with each command, with gaps, so it can serve as a unique id.
+    /// The unique id of the command. It grows with each command, with gaps. It is the index that the command would have
+    /// if no commands shared an entry, so it may be ahead of the log.
     pub index: LogIndex,
     /// The time of the entry. Use it in place of a clock. It is not a date: it never decreases, and it stands still
     /// while the cluster is down.
@@ -70,8 +89,8 @@ impl Context {
     }
 }
 
-/// A state machine that a [`Node`](crate::Node) can run: any [`InMemoryStateMachine`], or an [`OnDiskStateMachine`] in
-/// [`OnDisk`]. Other crates cannot implement this trait.
+/// A state machine that a [`Node`](crate::Node) can run: any [`InMemoryStateMachine`], an [`OnDiskStateMachine`] in
+/// [`OnDisk`], or a [`DatabaseStateMachine`] in [`OwnDatabase`]. Other crates cannot implement this trait.
 pub trait Machine: Clone + Send + Sync + 'static {
     /// The state machine's `Command`.
     type Input: Serialize + DeserializeOwned + Send + 'static;
@@ -81,10 +100,13 @@ pub trait Machine: Clone + Send + Sync + 'static {
     type State;
 
     #[doc(hidden)]
+    const KIND: MachineKind;
+
+    #[doc(hidden)]
     fn version_for(command: &Self::Input) -> u32;
 
     #[doc(hidden)]
-    fn executor(machine: Reader<Self>, tables: Arc<dyn Tables>) -> Box<dyn Executor>;
+    fn executor(machine: Reader<Self>, tables: Arc<dyn Tables>, folder: &Path) -> Result<Box<dyn Executor>, BoxError>;
 
     /// Calls `read` with the state. `tables` is `None` once the store is closed.
     #[doc(hidden)]

@@ -8,7 +8,9 @@
 //!
 //! `open` takes all steps at once.
 
+mod backup;
 mod builder;
+mod database_folder;
 #[cfg(feature = "rocksdb")]
 mod directory;
 mod error;
@@ -18,6 +20,7 @@ mod join;
 mod link;
 mod members;
 mod open;
+mod proposal_queue;
 mod proposer;
 #[cfg(feature = "quic")]
 mod quic;
@@ -28,7 +31,9 @@ mod store;
 mod supervisor;
 mod watch;
 
+pub use backup::BackupError;
 pub use builder::Builder;
+pub(crate) use database_folder::DatabaseFolder;
 pub use error::{MembershipError, OldClusterError, StartError, StopError};
 pub use handle::Node;
 pub use join::{JoinRequest, JoinTicket, ParseJoinError};

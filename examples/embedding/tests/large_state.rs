@@ -25,14 +25,21 @@ struct Large<V> {
     commands: u64,
 }
 
-trait Value: From<String> + Clone + Serialize + DeserializeOwned + Send + Sync + 'static {}
+trait Value: From<String> + Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
+    /// Whether clones share the value. The check of a snapshot would need a copy all the same.
+    const IS_SHARED: bool = false;
+}
 impl Value for String {}
-impl Value for Arc<str> {}
+impl Value for Arc<str> {
+    const IS_SHARED: bool = true;
+}
 
 impl<V: Value> InMemoryStateMachine for Large<V> {
     /// Whether to add 1 MiB, which compression does not shrink.
     type Command = bool;
     type Reply = ();
+
+    const CHECKS_SNAPSHOTS: bool = !V::IS_SHARED;
 
     fn apply(&mut self, grows: bool, context: Context) {
         self.commands += 1;

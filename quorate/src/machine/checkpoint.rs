@@ -1,31 +1,77 @@
-//! Writes a copy of an in-memory state to the tables, on any thread, while commands continue.
+//! Writes a copy of the state to the tables, on any thread, while commands continue.
 
+use std::io::Write;
 use std::sync::Arc;
 
 use consensus_api::{StoreError, TableBatch, Tables};
 use parking_lot::Mutex;
 
 use super::MachineError;
+use super::database::WriteSnapshot;
 use super::executor::StateCopy;
-use super::tables::{self, Header};
+use super::format::Format;
+use super::tables::{self, Header, SavedBy, Stream};
 
 /// Everything that the tables need to hold the state as of one index.
 pub(super) struct Checkpoint {
     pub(super) header: Header,
     /// The changes of the sessions since the previous checkpoint.
     pub(super) batch: TableBatch,
-    pub(super) state: Box<dyn StateCopy>,
+    pub(super) content: Content,
+}
+
+/// What becomes the stream of a checkpoint.
+pub(super) enum Content {
+    Nothing,
+    /// A state in memory, with the version and the shape that it has in this build.
+    State(Box<dyn StateCopy>, (u32, u64)),
+    Database(WriteSnapshot),
 }
 
 impl Checkpoint {
     fn write(self, tables: &dyn Tables) -> Result<(), MachineError> {
-        let Checkpoint { mut header, mut batch, state } = self;
+        let Checkpoint { mut header, mut batch, content } = self;
         let previous = Header::read(tables)?.map(|header| header.stream).unwrap_or_default();
-        header.stream = tables::write_stream(tables, previous, &mut batch, move |to| state.save(to))?;
+        header.stream = match content {
+            Content::Nothing => Stream::default(),
+            Content::Database(write) => tables::write_stream(tables, previous, &mut batch, write)?,
+            Content::State(state, (version, shape)) => {
+                let fingerprint = state.fingerprint().map_err(MachineError::Save)?;
+                let (stream, exact_hash) =
+                    write_state(tables, previous, &mut batch, state, Format::unpack(header.version).0)?;
+                header.extension.saved_by = Some(SavedBy { version, shape, fingerprint, exact_hash });
+                stream
+            }
+        };
         previous.delete(&mut batch);
         header.put(&mut batch)?;
         tables.write(batch)?;
         Ok(tables.flush()?)
+    }
+}
+
+/// Writes a state, and reads it back: the log is trimmed after a snapshot, so a later start would have no way back. If
+/// the first format changes the state, the second is used, which a member of version 0.1.0 refuses to install.
+fn write_state(
+    tables: &dyn Tables,
+    previous: Stream,
+    batch: &mut TableBatch,
+    state: Box<dyn StateCopy>,
+    format: Format,
+) -> Result<(Stream, Option<u64>), MachineError> {
+    let (mut round_trip, mut leftovers) = (None, TableBatch::default());
+    let save = |to: &mut dyn Write| state.save(format, to).map(|check| round_trip = check);
+    let stream = tables::write_stream(tables, previous, &mut leftovers, save)?;
+    // The decoded state takes the memory of the copy, unless that may be needed again.
+    let spare = (format == Format::First).then_some(state);
+    let checked = round_trip.map(|it| tables::read_stream(tables, stream, |saved| it.check(saved)).map(|()| it.hash));
+    match (checked.transpose(), spare) {
+        (Err(MachineError::Restore(_)), Some(state)) => write_state(tables, previous, batch, state, Format::Second),
+        (Err(MachineError::Restore(error)), None) => Err(MachineError::Save(error)),
+        (checked, _) => {
+            batch.changes.extend(leftovers.changes);
+            checked.map(|hash| (stream, hash))
+        }
     }
 }
 

@@ -1,113 +1,129 @@
-//! The encoding of a program's commands, replies, records and states: MessagePack, with the names of fields and variants.
+//! Encodes a program's commands, replies, records and states, so that they are decoded as the same values.
 //!
-//! The library's own [codec](consensus_api::codec) numbers them instead. With it, a build that inserts a variant would
-//! execute the older commands in its log as different commands.
+//! Both formats name fields and variants. The library's own [codec](consensus_api::codec) numbers them instead. With
+//! it, a build that inserts a variant would execute the older commands in its log as different commands.
+//!
+//! The first format is MessagePack, which has a single nil for `None`, `Some(None)` and `()`. The second has
+//! [its own tags](tag), and keeps every value of serde's data model. A type may still fail to read what it writes, for
+//! example an `untagged` enum whose variants overlap. So every value is decoded and compared before it is used.
 
-use std::io::{BufReader, BufWriter, Read, Write};
+mod decoder;
+mod encoder;
+mod tag;
+#[cfg(test)]
+pub(super) mod tests;
+
+use std::io::{BufRead, BufReader, BufWriter, Read, Write};
 
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 
-use super::{BoxError, fingerprint};
+use super::BoxError;
+use super::fingerprint::exact_hash;
+use super::format::Format;
 
-/// The decoder is recursive. Its own limit, 1,024 levels in rmp-serde 1.3, overflows a thread's stack in a debug build.
+/// The decoders are recursive, and a command may come from anybody.
 const COMMAND_DEPTH_MAX: usize = 128;
-/// The size up to which a saved state is decoded again. A larger copy would cost too much memory.
-const CHECKED_BYTES_MAX: usize = 4 << 20;
 
-pub(crate) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, BoxError> {
-    Ok(rmp_serde::to_vec_named(value)?)
+/// Returns the format of an encoded value.
+pub(crate) fn format_of(bytes: &[u8]) -> Format {
+    if bytes.first() == Some(&tag::BEGIN) { Format::Second } else { Format::First }
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, BoxError> {
-    Ok(rmp_serde::from_slice(bytes)?)
+    match format_of(bytes) {
+        Format::First => Ok(rmp_serde::from_slice(bytes)?),
+        Format::Second => Ok(decoder::read(bytes)?),
+    }
 }
 
-/// Encodes a command, and checks that this build decodes it as the same command. A command that no build decodes would
-/// halt every node.
-pub(crate) fn encode_command<T: Serialize + DeserializeOwned>(command: &T) -> Result<Vec<u8>, BoxError> {
-    let bytes = encode(command)?;
+/// Encodes a value in `format`, or in the second format if only that keeps the value.
+pub(crate) fn encode<T: Serialize + DeserializeOwned>(value: &T, format: Format) -> Result<Vec<u8>, BoxError> {
+    encode_within(value, format, tag::DEPTH_MAX)
+}
+
+/// Works like [`encode`], with a lower limit on the depth.
+pub(crate) fn encode_command<T: Serialize + DeserializeOwned>(value: &T, format: Format) -> Result<Vec<u8>, BoxError> {
+    encode_within(value, format, COMMAND_DEPTH_MAX)
+}
+
+/// Works like [`encode`]. But in the first format a record loses what it loses at a member of version 0.1.0, since later
+/// commands must read the same value at all members.
+pub(super) fn encode_record<T: Serialize + DeserializeOwned>(value: &T, format: Format) -> Result<Vec<u8>, BoxError> {
+    if format == Format::First
+        && let Ok((bytes, _)) = through_message_pack(value, tag::DEPTH_MAX)
+    {
+        return Ok(bytes);
+    }
+    encode(value, Format::Second)
+}
+
+fn encode_within<T: Serialize + DeserializeOwned>(
+    value: &T,
+    format: Format,
+    depth_max: usize,
+) -> Result<Vec<u8>, BoxError> {
+    if format == Format::First
+        && let Ok((bytes, decoded)) = through_message_pack(value, depth_max)
+        && exact_hash(&decoded)? == exact_hash(value)?
+    {
+        return Ok(bytes);
+    }
+    let mut bytes = Vec::new();
+    encoder::write(value, &mut bytes, depth_max)?;
+    compare(exact_hash(value)?, decode::<T>(&bytes)).map(|()| bytes)
+}
+
+fn through_message_pack<T: Serialize + DeserializeOwned>(
+    value: &T,
+    depth_max: usize,
+) -> Result<(Vec<u8>, T), BoxError> {
+    let bytes = rmp_serde::to_vec_named(value)?;
     let mut shallow = rmp_serde::Deserializer::from_read_ref(&bytes);
-    shallow.set_max_depth(COMMAND_DEPTH_MAX + 1);
-    IgnoredAny::deserialize(&mut shallow)
-        .map_err(|_| format!("it is nested more than {COMMAND_DEPTH_MAX} levels deep"))?;
-    if fingerprint(&decode::<T>(&bytes)?)? != fingerprint(command)? {
-        return Err("it is decoded as another command; check its serde attributes, such as untagged".into());
-    }
-    Ok(bytes)
+    shallow.set_max_depth(depth_max + 1);
+    IgnoredAny::deserialize(&mut shallow)?;
+    decode(&bytes).map(|decoded| (bytes, decoded))
 }
 
-/// Writes a state. Fails if it is small enough to be checked, and cannot be decoded: the log is trimmed after a snapshot,
-/// so the next start would have no way back.
-pub(super) fn write<T: Serialize + DeserializeOwned>(value: &T, to: &mut dyn Write) -> Result<(), BoxError> {
-    // The encoder writes single bytes, and each call of `to` is indirect.
-    let mut buffered = BufWriter::new(Copying { to, copy: Some(Vec::new()) });
-    rmp_serde::encode::write_named(&mut buffered, value)?;
-    buffered.flush()?;
-    let Some(copy) = &buffered.get_ref().copy else { return Ok(()) };
-    decode::<T>(copy).map(drop).map_err(|error| format!("its encoding cannot be decoded ({error})").into())
+fn compare<T: Serialize>(hash: u64, decoded: Result<T, BoxError>) -> Result<(), BoxError> {
+    let decoded = decoded.map_err(|error| format!("its encoding cannot be decoded ({error})"))?;
+    if exact_hash(&decoded)? != hash {
+        return Err("it is decoded as another value; check its serde attributes, such as untagged".into());
+    }
+    Ok(())
 }
 
-/// A writer that keeps a copy, until the copy exceeds [`CHECKED_BYTES_MAX`].
-struct Copying<'a> {
-    to: &'a mut dyn Write,
-    copy: Option<Vec<u8>>,
+/// Checks that a stream holds the state that was written to it. It does not keep that state in memory.
+pub struct RoundTrip {
+    pub(super) hash: u64,
+    check: fn(u64, &mut dyn Read) -> Result<(), BoxError>,
 }
 
-impl Write for Copying<'_> {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        let written = self.to.write(bytes)?;
-        self.copy.take_if(|copy| copy.len() + written > CHECKED_BYTES_MAX);
-        self.copy.iter_mut().for_each(|copy| copy.extend_from_slice(&bytes[..written]));
-        Ok(written)
+impl RoundTrip {
+    pub(super) fn of<T: Serialize + DeserializeOwned>(value: &T) -> Result<RoundTrip, BoxError> {
+        Ok(RoundTrip { hash: exact_hash(value)?, check: |hash, from| compare(hash, read::<T>(from)) })
     }
 
-    fn flush(&mut self) -> std::io::Result<()> {
-        self.to.flush()
+    pub(crate) fn check(&self, from: &mut dyn Read) -> Result<(), BoxError> {
+        (self.check)(self.hash, from)
     }
+}
+
+/// Writes a state, without a check.
+pub(super) fn write<T: Serialize>(value: &T, format: Format, to: &mut dyn Write) -> Result<(), BoxError> {
+    // The encoders write single bytes, and each call of `to` is indirect.
+    let mut buffered = BufWriter::new(to);
+    match format {
+        Format::First => rmp_serde::encode::write_named(&mut buffered, value)?,
+        Format::Second => encoder::write(value, &mut buffered, tag::DEPTH_MAX)?,
+    }
+    Ok(buffered.flush()?)
 }
 
 pub(super) fn read<T: DeserializeOwned>(from: &mut dyn Read) -> Result<T, BoxError> {
-    Ok(rmp_serde::from_read(BufReader::new(from))?)
-}
-
-#[cfg(test)]
-#[allow(clippy::unwrap_used)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_command_that_is_too_deep_is_rejected() {
-        #[derive(Serialize, Deserialize)]
-        enum Deep {
-            Leaf,
-            Around(Box<Deep>),
-        }
-        let nested = |levels| (0..levels).fold(Deep::Leaf, |inner, _| Deep::Around(inner.into()));
-        encode_command(&nested(COMMAND_DEPTH_MAX)).unwrap();
-        assert!(encode_command(&nested(COMMAND_DEPTH_MAX + 1)).unwrap_err().to_string().contains("nested"));
-    }
-
-    #[test]
-    fn a_command_that_is_decoded_as_another_is_rejected() {
-        #[derive(Serialize, Deserialize)]
-        #[serde(untagged)]
-        enum Command {
-            Add { number: u8 },
-            AddTimes { number: u8, times: u8 },
-        }
-        encode_command(&Command::Add { number: 2 }).unwrap();
-        encode_command(&Command::AddTimes { number: 2, times: 10 }).unwrap_err();
-    }
-
-    #[test]
-    fn a_state_that_cannot_be_restored_is_not_saved() {
-        #[derive(Serialize, Deserialize)]
-        #[serde(tag = "kind")]
-        enum State {
-            Wide { number: u128 },
-        }
-        let error = write(&State::Wide { number: 1 }, &mut Vec::new()).unwrap_err();
-        assert!(error.to_string().contains("cannot be decoded"), "{error}");
+    let mut from = BufReader::new(from);
+    match format_of(from.fill_buf()?) {
+        Format::First => Ok(rmp_serde::from_read(from)?),
+        Format::Second => Ok(decoder::read(from)?),
     }
 }

@@ -25,7 +25,7 @@ pub(crate) enum SessionId {
 /// A command in the log.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Envelope {
-    /// The version of the state machine that the command requires.
+    /// The version of the state machine that the command requires, [packed](super::format) with the format.
     pub(crate) version: u32,
     pub(crate) session: SessionId,
     /// The command's number within the session, from 1.
@@ -39,8 +39,15 @@ pub(crate) struct Envelope {
     pub(crate) command: Data,
 }
 
+impl Envelope {
+    /// Returns the envelope of a command with an idempotency key.
+    pub(crate) fn with_key(key: &str, ttl_ms: u64, created: LogTime, version: u32, command: Data) -> Envelope {
+        Envelope { version, session: SessionId::Key(key.into()), number: 1, acked_below: 1, ttl_ms, created, command }
+    }
+}
+
 /// The adapter's reply to an [`Envelope`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
     /// The command was executed with this encoded reply. It is `None` if the reply could not be encoded.
     Executed(Option<Data>),

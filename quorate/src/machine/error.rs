@@ -47,18 +47,46 @@ pub enum MachineError {
     #[error("cannot restore the state from a snapshot: {0}; run a build that reads the snapshots of all nodes")]
     Restore(#[source] BoxError),
     /// A value of [`Records`](super::Records) cannot be encoded, or is not of the requested type.
-    #[error("invalid value for the key \"{}\": {source}; use one type for each key", .key.escape_ascii())]
+    #[error("invalid value for the key \"{}\": {source}; use one type for each key, which decodes what it encodes", .key.escape_ascii())]
     InvalidRecord {
         /// The key of the record.
         key: Vec<u8>,
         /// The error of the encoder or the decoder.
         source: BoxError,
     },
-    /// A state machine on disk has written the store, and this one is in memory, or the other way round.
-    #[error("the store belongs to a state machine {}; start that kind of state machine, or use another store", if *.is_on_disk { "on disk" } else { "in memory" })]
+    /// Another kind of state machine has written the store.
+    #[error("the store belongs to a state machine {kind}; start that kind of state machine, or use another store")]
     OtherKind {
-        /// Whether the store belongs to a state machine on disk.
-        is_on_disk: bool,
+        /// Where that state machine keeps its state, such as "in memory".
+        kind: &'static str,
+    },
+    /// The tables were lost before the first snapshot, and the program has passed another initial state than at first.
+    #[error(
+        "this node must rebuild its state from the log, but has got another initial state than its cluster began with; \
+         pass that state, or {}",
+        REPLACE_NODE
+    )]
+    OtherInitialState,
+    /// The state or a record has other fields than it had in a build of the same version, or the state is restored with
+    /// another fingerprint. The other nodes would take this node for diverged.
+    #[error(
+        "{what} differs between this build and the build that has saved it, although both have version {version}; \
+         raise `VERSION`, or start the earlier build"
+    )]
+    VersionNotRaised {
+        /// "the state", or the name of a record's type.
+        what: &'static str,
+        /// The version of both builds.
+        version: u32,
+    },
+    /// The program's [`Database`](super::Database) has failed.
+    #[error("the program's database has failed: {0}; fix the cause, and start the node again")]
+    Database(#[source] BoxError),
+    /// The program's database lacks commits that it has reported as durable, or that a snapshot should hold.
+    #[error("the program's database was lost or lacks entry {index}; put it back, or {}", REPLACE_NODE)]
+    DatabaseBehind {
+        /// The index that the database must have reached.
+        index: LogIndex,
     },
     /// The store has failed to read or write the tables, or `apply` has returned an error.
     #[error(transparent)]

@@ -1,37 +1,61 @@
-//! The interface between the [adapter](super::adapter) and both kinds of state machine. It has no type parameters, so the
-//! adapter is compiled once.
+//! The interface between the [adapter](super::adapter) and all kinds of state machine. It has no type parameters, so
+//! the adapter is compiled once.
 
 use std::io::{Read, Write};
 
 use consensus_api::TableBatch;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
-use super::{BoxError, Context, MachineError};
+use super::database::Database;
+use super::encoding::{self, RoundTrip};
+use super::error::MachineError;
+use super::format::Format;
+use super::{BoxError, Context};
 
-/// A copy of the state at one index, which any thread may use while commands continue.
+/// Where a state machine keeps its state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MachineKind {
+    /// In memory, and as a stream in the tables.
+    InMemory,
+    /// As records in the tables.
+    OnDisk,
+    /// In the program's database.
+    OwnDatabase,
+}
+
+impl MachineKind {
+    pub(super) fn description(self) -> &'static str {
+        match self {
+            MachineKind::InMemory => "in memory",
+            MachineKind::OnDisk => "on disk",
+            MachineKind::OwnDatabase => "with its own database",
+        }
+    }
+}
+
+/// A copy of a state in memory at one index, which any thread may use while commands continue.
 pub trait StateCopy: Send {
-    /// Writes the state to a stream.
-    fn save(&self, to: &mut dyn Write) -> Result<(), BoxError>;
+    /// Writes the state to a stream. Returns the check of that stream, if the state has one.
+    fn save(&self, format: Format, to: &mut dyn Write) -> Result<Option<RoundTrip>, BoxError>;
 
     /// Hashes the state.
     fn fingerprint(&self) -> Result<u64, BoxError>;
 }
+
+/// The result of encoding a reply, or the reason why the node must stop.
+pub(super) type Executed = Result<Result<Vec<u8>, BoxError>, MachineError>;
 
 /// Runs a program's state machine on encoded commands. All methods may block.
 pub trait Executor: Send {
     /// Returns the version of this build's state machine.
     fn version(&self) -> u32;
 
-    /// Returns whether the state is in the tables. Otherwise it is saved as a stream.
-    fn is_on_disk(&self) -> bool;
+    /// Decodes the command at this position of the next entry, and changes no state. Positions ascend from zero.
+    fn prepare(&mut self, position: usize, command: &[u8]) -> Result<(), BoxError>;
 
-    /// Decodes the next command, and changes no state.
-    fn prepare(&mut self, command: &[u8]) -> Result<(), BoxError>;
-
-    /// Executes the prepared command, and returns the result of encoding its reply.
-    fn execute(&mut self, context: Context) -> Result<Result<Vec<u8>, BoxError>, MachineError>;
-
-    /// Moves the changes of a state on disk to `batch`.
-    fn take_changes(&mut self, batch: &mut TableBatch);
+    /// Executes a prepared command of an entry in this format.
+    fn execute(&mut self, position: usize, context: Context, format: Format) -> Executed;
 
     /// Replaces the state by the state in the tables, whose stream is `saved`.
     fn restore(&mut self, saved: &mut dyn Read) -> Result<(), BoxError>;
@@ -39,6 +63,40 @@ pub trait Executor: Send {
     /// Hashes the current state.
     fn fingerprint(&self) -> Result<u64, BoxError>;
 
-    /// Copies the current state.
-    fn copy(&self) -> Box<dyn StateCopy>;
+    /// Returns the [shape](super::shape) of a state in memory.
+    fn shape(&self) -> u64 {
+        0
+    }
+
+    /// Copies a state in memory.
+    fn copy(&self) -> Option<Box<dyn StateCopy>> {
+        None
+    }
+
+    /// Moves the changes of a state on disk to the batch.
+    fn take_changes(&mut self, _: &mut TableBatch) {}
+
+    /// Calls the function with the program's database, if it has one.
+    fn with_database(&self, _: &mut dyn FnMut(&mut dyn Database) -> Result<(), BoxError>) -> Result<(), BoxError> {
+        Ok(())
+    }
+}
+
+/// The decoded commands of one entry.
+pub(super) struct Prepared<C>(Vec<Option<C>>);
+
+impl<C: DeserializeOwned> Prepared<C> {
+    pub(super) fn new() -> Prepared<C> {
+        Prepared(Vec::new())
+    }
+
+    pub(super) fn decode(&mut self, position: usize, command: &[u8]) -> Result<(), BoxError> {
+        self.0.truncate(position);
+        self.0.push(Some(encoding::decode(command)?));
+        Ok(())
+    }
+
+    pub(super) fn take(&mut self, position: usize) -> C {
+        self.0[position].take().unwrap_or_else(|| unreachable!("command {position} is executed twice"))
+    }
 }

@@ -2,7 +2,7 @@
 //!
 //! - The entries of a map or a `HashSet`, and the fields of a struct, are summed, so their order does not matter. Each
 //!   process iterates over a `HashMap` in another order.
-//! - `None`, `Some(None)` and `()` have one hash, because a restored state cannot tell them apart.
+//! - `None`, `Some(None)` and `()` have one hash, because the first format cannot tell them apart.
 //!
 //! Nodes compare the hashes and store them, so a change of this file needs a new data format and protocol version.
 
@@ -22,7 +22,15 @@ const UNORDERED: [&str; 2] = ["HashSet", "BinaryHeap"];
 
 /// Returns the hash of a value. Fails if the value's `Serialize` fails.
 pub(crate) fn fingerprint<T: Serialize + ?Sized>(value: &T) -> Result<u64, BoxError> {
-    Ok(value.serialize(Hasher)?)
+    Ok(value.serialize(Hasher::<false>)?)
+}
+
+/// Returns a hash that shows whether a value was decoded unchanged. It is never stored.
+///
+/// It counts each `Some`, and uses the readable form of a type, which has a `SocketAddr`'s scope. It ignores the order
+/// of all sequences: no encoding changes that, but a set behind `serialize_with` looks like a sequence.
+pub(super) fn exact_hash<T: Serialize + ?Sized>(value: &T) -> Result<u64, BoxError> {
+    Ok(value.serialize(Hasher::<true>)?)
 }
 
 /// The finalizer of SplitMix64: a permutation that maps zero to zero.
@@ -56,11 +64,11 @@ impl ser::Error for Error {
 type Hash = Result<u64, Error>;
 type Name = &'static str;
 
-struct Hasher;
+struct Hasher<const EXACT: bool>;
 
 /// The hash of a sequence, a map or a struct so far.
 #[derive(Default)]
-struct Compound {
+struct Compound<const EXACT: bool> {
     /// The name of the variant, or the kind of the value.
     name: Name,
     hash: u64,
@@ -68,10 +76,13 @@ struct Compound {
     key: u64,
 }
 
-impl Compound {
+impl<const EXACT: bool> Compound<EXACT> {
     #[inline]
     fn push<T: Serialize + ?Sized>(&mut self, item: &T) -> Result<(), Error> {
-        self.hash = (self.hash.rotate_left(23) ^ item.serialize(Hasher)?).wrapping_add(1).wrapping_mul(ODD);
+        if EXACT {
+            return item.serialize(Hasher::<EXACT>).map(|hash| self.add(hash, 0));
+        }
+        self.hash = (self.hash.rotate_left(23) ^ item.serialize(Hasher::<EXACT>)?).wrapping_add(1).wrapping_mul(ODD);
         Ok(())
     }
 
@@ -100,22 +111,22 @@ macro_rules! integers {
 macro_rules! compounds {
     ($($method:ident($($argument:tt: $type:ty),*) => $name:expr),*) => {$(
         #[inline]
-        fn $method(self, $($argument: $type),*) -> Result<Compound, Error> {
+        fn $method(self, $($argument: $type),*) -> Result<Compound<EXACT>, Error> {
             Ok(Compound { name: $name, ..Compound::default() })
         }
     )*};
 }
 
-impl Serializer for Hasher {
+impl<const EXACT: bool> Serializer for Hasher<EXACT> {
     type Ok = u64;
     type Error = Error;
-    type SerializeSeq = Compound;
-    type SerializeTuple = Compound;
-    type SerializeTupleStruct = Compound;
-    type SerializeTupleVariant = Compound;
-    type SerializeMap = Compound;
-    type SerializeStruct = Compound;
-    type SerializeStructVariant = Compound;
+    type SerializeSeq = Compound<EXACT>;
+    type SerializeTuple = Compound<EXACT>;
+    type SerializeTupleStruct = Compound<EXACT>;
+    type SerializeTupleVariant = Compound<EXACT>;
+    type SerializeMap = Compound<EXACT>;
+    type SerializeStruct = Compound<EXACT>;
+    type SerializeStructVariant = Compound<EXACT>;
 
     integers! {
         serialize_i8 i8, serialize_i16 i16, serialize_i32 i32, serialize_i64 i64,
@@ -173,7 +184,7 @@ impl Serializer for Hasher {
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Hash {
-        value.serialize(Hasher)
+        value.serialize(Hasher::<EXACT>).map(|hash| if EXACT { pair(4, hash) } else { hash })
     }
 
     fn serialize_unit(self) -> Hash {
@@ -189,18 +200,18 @@ impl Serializer for Hasher {
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: Name, value: &T) -> Hash {
-        value.serialize(Hasher)
+        value.serialize(Hasher::<EXACT>)
     }
 
     fn serialize_newtype_variant<T: Serialize + ?Sized>(self, _: Name, _: u32, variant: Name, value: &T) -> Hash {
-        Ok(pair(bytes(variant.as_bytes()), value.serialize(Hasher)?))
+        Ok(pair(bytes(variant.as_bytes()), value.serialize(Hasher::<EXACT>)?))
     }
 
     fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Hash {
-        let (mut all, name) = (Compound { name: "[]", ..Compound::default() }, std::any::type_name::<I>());
+        let (mut all, name) = (Compound::<EXACT> { name: "[]", ..Compound::default() }, std::any::type_name::<I>());
         let collection = name.split('<').next().unwrap_or(name);
         if UNORDERED.iter().any(|unordered| collection.ends_with(unordered)) {
-            items.into_iter().try_for_each(|item| item.serialize(Hasher).map(|hash| all.add(hash, 0)))?;
+            items.into_iter().try_for_each(|item| item.serialize(Hasher::<EXACT>).map(|hash| all.add(hash, 0)))?;
         } else {
             items.into_iter().try_for_each(|item| all.push(&item))?;
         }
@@ -208,13 +219,13 @@ impl Serializer for Hasher {
     }
 
     fn is_human_readable(&self) -> bool {
-        false
+        EXACT
     }
 }
 
 macro_rules! sequences {
     ($($trait:ident $method:ident),*) => {$(
-        impl ser::$trait for Compound {
+        impl<const EXACT: bool> ser::$trait for Compound<EXACT> {
             type Ok = u64;
             type Error = Error;
 
@@ -236,12 +247,12 @@ sequences! {
 
 macro_rules! structs {
     ($($trait:ident),*) => {$(
-        impl ser::$trait for Compound {
+        impl<const EXACT: bool> ser::$trait for Compound<EXACT> {
             type Ok = u64;
             type Error = Error;
 
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: Name, value: &T) -> Result<(), Error> {
-                value.serialize(Hasher).map(|hash| self.add(bytes(name.as_bytes()), hash))
+                value.serialize(Hasher::<EXACT>).map(|hash| self.add(bytes(name.as_bytes()), hash))
             }
 
             fn end(self) -> Hash {
@@ -253,16 +264,16 @@ macro_rules! structs {
 
 structs!(SerializeStruct, SerializeStructVariant);
 
-impl ser::SerializeMap for Compound {
+impl<const EXACT: bool> ser::SerializeMap for Compound<EXACT> {
     type Ok = u64;
     type Error = Error;
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
-        key.serialize(Hasher).map(|hash| self.key = hash)
+        key.serialize(Hasher::<EXACT>).map(|hash| self.key = hash)
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
-        value.serialize(Hasher).map(|hash| self.add(self.key, hash))
+        value.serialize(Hasher::<EXACT>).map(|hash| self.add(self.key, hash))
     }
 
     fn end(self) -> Hash {

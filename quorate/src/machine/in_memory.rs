@@ -1,18 +1,21 @@
 //! State machines that keep their whole state in memory.
 
 use std::io::{Read, Write};
+use std::path::Path;
 use std::sync::Arc;
 
-use consensus_api::{StoreError, TableBatch, Tables};
+use consensus_api::{StoreError, Tables};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::executor::{Executor, StateCopy};
+use super::encoding::RoundTrip;
+use super::executor::{Executed, Executor, MachineKind, Prepared, StateCopy};
+use super::format::Format;
 use super::{BoxError, Context, Machine, MachineError, Reader, Snapshot, encoding};
 
 /// A deterministic state machine whose whole state is in memory. Derive `Clone`, `Serialize` and `Deserialize` for it.
 ///
-/// Every node must start with the same initial state. To take a snapshot, a node clones the state, and
+/// All founders must start with the same initial state. To take a snapshot, a node clones the state, and
 /// [saves](Snapshot) the clone on another thread while commands continue. So a clone must not change with its original.
 /// A large state should keep its values in `Arc`s, so that a clone takes little time and memory.
 ///
@@ -26,6 +29,10 @@ pub trait InMemoryStateMachine: Snapshot + Clone + Send + Sync + 'static {
 
     /// The version of this build, from 1. Raise it whenever the commands, their effects or the state's type change.
     const VERSION: u32 = 1;
+
+    /// Whether a node decodes each snapshot of a serde type, and compares it with the state, before the snapshot replaces
+    /// the log. That needs memory for a second state, even if clones share their values.
+    const CHECKS_SNAPSHOTS: bool = true;
 
     /// Returns the first [version](Self::VERSION) that executes this command correctly. A node proposes the command only
     /// once all members have reached that version, and a node with an earlier version halts before it.
@@ -59,12 +66,18 @@ impl<M: InMemoryStateMachine> Machine for M {
     type Output = M::Reply;
     type State = M;
 
+    const KIND: MachineKind = MachineKind::InMemory;
+
     fn version_for(command: &M::Command) -> u32 {
         M::required_version(command)
     }
 
-    fn executor(machine: Reader<M>, _: Arc<dyn Tables>) -> Box<dyn Executor> {
-        Box::new(InMemory { machine, prepared: None })
+    fn executor(machine: Reader<M>, _: Arc<dyn Tables>, _: &Path) -> Result<Box<dyn Executor>, BoxError> {
+        Ok(Box::new(InMemory {
+            shape: machine.blocking_read(<M as Snapshot>::shape),
+            machine,
+            prepared: Prepared::new(),
+        }))
     }
 
     fn with_state<R>(
@@ -78,7 +91,8 @@ impl<M: InMemoryStateMachine> Machine for M {
 
 struct InMemory<M: InMemoryStateMachine> {
     machine: Reader<M>,
-    prepared: Option<M::Command>,
+    shape: u64,
+    prepared: Prepared<M::Command>,
 }
 
 impl<M: InMemoryStateMachine> Executor for InMemory<M> {
@@ -86,22 +100,15 @@ impl<M: InMemoryStateMachine> Executor for InMemory<M> {
         M::VERSION
     }
 
-    fn is_on_disk(&self) -> bool {
-        false
+    fn prepare(&mut self, position: usize, command: &[u8]) -> Result<(), BoxError> {
+        self.prepared.decode(position, command)
     }
 
-    fn prepare(&mut self, command: &[u8]) -> Result<(), BoxError> {
-        self.prepared = Some(encoding::decode(command)?);
-        Ok(())
-    }
-
-    fn execute(&mut self, context: Context) -> Result<Result<Vec<u8>, BoxError>, MachineError> {
-        let Some(command) = self.prepared.take() else { unreachable!("no command was prepared") };
+    fn execute(&mut self, position: usize, context: Context, format: Format) -> Executed {
+        let command = self.prepared.take(position);
         let reply = self.machine.blocking_change(|machine| Ok::<_, MachineError>(machine.apply(command, context)))?;
-        Ok(encoding::encode(&reply))
+        Ok(encoding::encode(&reply, format))
     }
-
-    fn take_changes(&mut self, _: &mut TableBatch) {}
 
     fn restore(&mut self, saved: &mut dyn Read) -> Result<(), BoxError> {
         self.machine.blocking_change(|machine| machine.restore(saved))
@@ -111,16 +118,21 @@ impl<M: InMemoryStateMachine> Executor for InMemory<M> {
         self.machine.blocking_read(M::fingerprint)
     }
 
-    fn copy(&self) -> Box<dyn StateCopy> {
-        Box::new(Cloned(self.machine.blocking_read(M::clone)))
+    fn shape(&self) -> u64 {
+        self.shape
+    }
+
+    fn copy(&self) -> Option<Box<dyn StateCopy>> {
+        Some(Box::new(Cloned(self.machine.blocking_read(M::clone))))
     }
 }
 
 struct Cloned<M>(M);
 
 impl<M: InMemoryStateMachine> StateCopy for Cloned<M> {
-    fn save(&self, to: &mut dyn Write) -> Result<(), BoxError> {
-        self.0.save(to)
+    fn save(&self, format: Format, to: &mut dyn Write) -> Result<Option<RoundTrip>, BoxError> {
+        self.0.save_as(format, to)?;
+        if M::CHECKS_SNAPSHOTS { self.0.round_trip() } else { Ok(None) }
     }
 
     fn fingerprint(&self) -> Result<u64, BoxError> {

@@ -1,15 +1,17 @@
 //! State machines that keep their state in the store's tables.
 
-use std::io::{Read, Write};
+use std::io::Read;
+use std::path::Path;
 use std::sync::Arc;
 
 use consensus_api::{StoreError, TableBatch, Tables};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::executor::{Executor, StateCopy};
+use super::executor::{Executed, Executor, MachineKind, Prepared};
+use super::format::Format;
 use super::records::Changes;
-use super::{BoxError, Context, Machine, MachineError, Reader, Records, encoding};
+use super::{BoxError, Context, Machine, Reader, Records, encoding};
 
 /// A deterministic state machine whose whole state is in ordered [`Records`] on disk. Pass it to a node as [`OnDisk`].
 ///
@@ -48,13 +50,15 @@ impl<M: OnDiskStateMachine> Machine for OnDisk<M> {
     type Output = M::Reply;
     type State = Records;
 
+    const KIND: MachineKind = MachineKind::OnDisk;
+
     fn version_for(command: &M::Command) -> u32 {
         M::required_version(command)
     }
 
-    fn executor(machine: Reader<Self>, tables: Arc<dyn Tables>) -> Box<dyn Executor> {
+    fn executor(machine: Reader<Self>, tables: Arc<dyn Tables>, _: &Path) -> Result<Box<dyn Executor>, BoxError> {
         let machine = machine.blocking_read(|OnDisk(machine)| machine.clone());
-        Box::new(InTables { machine, tables, changes: Changes::new(M::VERSION), prepared: None })
+        Ok(Box::new(InTables { machine, tables, changes: Changes::new(M::VERSION), prepared: Prepared::new() }))
     }
 
     fn with_state<R>(
@@ -71,7 +75,7 @@ struct InTables<M: OnDiskStateMachine> {
     machine: M,
     tables: Arc<dyn Tables>,
     changes: Changes,
-    prepared: Option<M::Command>,
+    prepared: Prepared<M::Command>,
 }
 
 impl<M: OnDiskStateMachine> Executor for InTables<M> {
@@ -79,22 +83,17 @@ impl<M: OnDiskStateMachine> Executor for InTables<M> {
         M::VERSION
     }
 
-    fn is_on_disk(&self) -> bool {
-        true
+    fn prepare(&mut self, position: usize, command: &[u8]) -> Result<(), BoxError> {
+        self.prepared.decode(position, command)
     }
 
-    fn prepare(&mut self, command: &[u8]) -> Result<(), BoxError> {
-        self.prepared = Some(encoding::decode(command)?);
-        Ok(())
-    }
-
-    fn execute(&mut self, context: Context) -> Result<Result<Vec<u8>, BoxError>, MachineError> {
-        let Some(command) = self.prepared.take() else { unreachable!("no command was prepared") };
-        self.changes.enter(context.version);
+    fn execute(&mut self, position: usize, context: Context, format: Format) -> Executed {
+        let command = self.prepared.take(position);
+        self.changes.enter(context.version, format);
         let mut records = Records::new(self.tables.clone(), std::mem::take(&mut self.changes));
         let reply = self.machine.apply(command, context, &mut records)?;
         self.changes = records.into_changes()?;
-        Ok(encoding::encode(&reply))
+        Ok(encoding::encode(&reply, format))
     }
 
     fn take_changes(&mut self, batch: &mut TableBatch) {
@@ -108,24 +107,5 @@ impl<M: OnDiskStateMachine> Executor for InTables<M> {
 
     fn fingerprint(&self) -> Result<u64, BoxError> {
         Ok(self.changes.hash())
-    }
-
-    fn copy(&self) -> Box<dyn StateCopy> {
-        Box::new(Stored { hash: self.changes.hash() })
-    }
-}
-
-/// The tables hold the state, so its stream is empty.
-struct Stored {
-    hash: u64,
-}
-
-impl StateCopy for Stored {
-    fn save(&self, _: &mut dyn Write) -> Result<(), BoxError> {
-        Ok(())
-    }
-
-    fn fingerprint(&self) -> Result<u64, BoxError> {
-        Ok(self.hash)
     }
 }

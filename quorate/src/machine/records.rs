@@ -7,7 +7,7 @@
 //! Each record stores its hash, because another build may have written it, and may have used another type.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -18,11 +18,14 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
 
+use super::format::Format;
+use super::shape::shape_of;
 use super::state_hash::INCOMPARABLE;
 use super::tables::{RECORDS, STATE};
 use super::{BoxError, MachineError, encoding, fingerprint};
 
 const HASH_KEY: &[u8] = b"hash";
+const SHAPES_KEY: &[u8] = b"shapes";
 const HEADER_BYTES: usize = size_of::<u64>() + size_of::<u32>();
 
 type BoxedView<'a> = Box<dyn TableRead + 'a>;
@@ -64,6 +67,12 @@ pub(super) struct Changes {
     sum: Sum,
     /// The version of this build.
     version: u32,
+    /// The format of the entry that is being applied.
+    format: Format,
+    /// The [shape](super::shape) of each type that this version has put, and the types that this process has compared.
+    shapes: BTreeMap<String, u64>,
+    checked_types: BTreeSet<&'static str>,
+    has_new_shapes: bool,
 }
 
 impl Changes {
@@ -74,14 +83,30 @@ impl Changes {
 
     pub(super) fn load(tables: &dyn Tables, version: u32) -> Result<Changes, BoxError> {
         let sum = tables.get(STATE, HASH_KEY)?.map(|stored| codec::decode(&stored)).transpose()?;
-        Ok(Changes { sum: sum.unwrap_or_default(), ..Changes::new(version) })
+        let shapes = tables.get(STATE, SHAPES_KEY)?.map(|stored| codec::decode::<(u32, _)>(&stored)).transpose()?;
+        let (_, shapes) = shapes.filter(|(written_by, _)| *written_by == version).unwrap_or_default();
+        Ok(Changes { sum: sum.unwrap_or_default(), shapes, ..Changes::new(version) })
     }
 
     /// Call it before each command.
-    pub(super) fn enter(&mut self, context_version: u32) {
+    pub(super) fn enter(&mut self, context_version: u32, format: Format) {
+        self.format = format;
         if context_version != self.sum.context_version {
             self.sum = Sum { context_version, ..Sum::default() };
         }
+    }
+
+    fn check_type<V: DeserializeOwned>(&mut self) -> Result<(), MachineError> {
+        let what = std::any::type_name::<V>();
+        if !self.checked_types.insert(what) {
+            return Ok(());
+        }
+        let shape = shape_of::<V>();
+        self.has_new_shapes = true;
+        if *self.shapes.entry(what.into()).or_insert(shape) != shape {
+            return Err(MachineError::VersionNotRaised { what, version: self.version });
+        }
+        Ok(())
     }
 
     pub(super) fn hash(&self) -> u64 {
@@ -93,6 +118,10 @@ impl Changes {
         batch
             .changes
             .extend(std::mem::take(&mut self.records).into_iter().map(|(key, value)| (RECORDS, key.into(), value)));
+        if std::mem::take(&mut self.has_new_shapes) {
+            let shapes = codec::encode(&(self.version, &self.shapes));
+            batch.put(STATE, SHAPES_KEY, shapes.unwrap_or_else(|error| unreachable!("{error}")));
+        }
         batch.put(STATE, HASH_KEY, codec::encode(&self.sum).unwrap_or_else(|error| unreachable!("{error}")));
     }
 }
@@ -103,7 +132,7 @@ impl Changes {
 pub struct Records {
     view: View,
     changes: Changes,
-    /// The first failure of the disk. If `apply` ignored it, this node would continue with another state than the others.
+    /// The first failure that only this node has. If `apply` ignored it, this node would continue with another state than the others.
     failure: RefCell<Option<String>>,
 }
 
@@ -134,12 +163,14 @@ impl Records {
         found.into_iter().take(limit).map(|(key, stored)| decode(&key, &stored).map(|value| (key, value))).collect()
     }
 
-    /// Sets the value of a key.
-    pub fn put<V: Serialize + ?Sized>(&mut self, key: impl AsRef<[u8]>, value: &V) -> Result<(), StoreError> {
+    /// Sets the value of a key. Fails, and changes nothing, if the type does not decode this value as it has encoded it.
+    pub fn put<V: Serialize + DeserializeOwned>(&mut self, key: impl AsRef<[u8]>, value: &V) -> Result<(), StoreError> {
         let key = key.as_ref();
+        let checked = self.changes.check_type::<V>();
+        self.note_failure(checked.map_err(StoreError::from))?;
         let hash = XxHash3_64::oneshot_with_seed(fingerprint(value).map_err(invalid(key))?, key);
-        let (Changes { sum, version, .. }, encoded) =
-            (&mut self.changes, encoding::encode(value).map_err(invalid(key))?);
+        let Changes { sum, version, format, .. } = &mut self.changes;
+        let encoded = encoding::encode_record(value, *format).map_err(invalid(key))?;
         let (lowest, highest) = sum.writers.unwrap_or((*version, *version));
         sum.writers = Some((lowest.min(*version), highest.max(*version)));
         let stored = [&hash.to_le_bytes()[..], &sum.context_version.to_le_bytes(), &encoded].concat();
@@ -171,14 +202,13 @@ impl Records {
     /// Returns up to `limit` changed records, and as many unchanged records.
     fn list_stored(&self, prefix: &[u8], start: &[u8], limit: usize) -> Result<BTreeMap<Vec<u8>, Bytes>, StoreError> {
         let (changes, mut found) = (&self.changes.records, BTreeMap::new());
-        self.note_failure(self.view.borrow_dependent().scan(RECORDS, start, None, &mut |key, stored| {
-            if found.len() == limit || !key.starts_with(prefix) {
-                return ControlFlow::Break(());
-            }
+        // Without an end, the store would step over the deleted keys behind the prefix.
+        let end = prefix.iter().rposition(|byte| *byte < u8::MAX).map(|at| [&prefix[..at], &[prefix[at] + 1]].concat());
+        self.note_failure(self.view.borrow_dependent().scan(RECORDS, start, end.as_deref(), &mut |key, stored| {
             if !changes.contains_key(key) {
                 found.insert(key.to_vec(), Bytes::copy_from_slice(stored));
             }
-            ControlFlow::Continue(())
+            if found.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         }))?;
         let changed = changes.range(start.to_vec()..).take_while(|(key, _)| key.starts_with(prefix));
         found.extend(changed.filter_map(|(key, stored)| Some((key.clone(), stored.clone()?))).take(limit));

@@ -6,11 +6,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use twox_hash::XxHash3_64;
 
+use super::encoding::RoundTrip;
+use super::format::Format;
+use super::shape::shape_of;
 use super::{BoxError, encoding, fingerprint};
 
 /// A state that can be written to a stream, and read from it.
 ///
-/// **Every serde type implements this trait**, as MessagePack with the names of its fields. Implement it yourself only
+/// **Every serde type implements this trait**, with the names of its fields. Implement it yourself only
 /// for a state with a format of its own.
 pub trait Snapshot {
     /// Writes the whole state.
@@ -36,11 +39,38 @@ pub trait Snapshot {
         self.save(&mut hasher)?;
         Ok(std::hash::Hasher::finish(&hasher.0))
     }
+
+    #[doc(hidden)]
+    fn save_as(&self, _: Format, to: &mut dyn Write) -> Result<(), BoxError> {
+        self.save(to)
+    }
+
+    #[doc(hidden)]
+    fn round_trip(&self) -> Result<Option<RoundTrip>, BoxError> {
+        Ok(None)
+    }
+
+    #[doc(hidden)]
+    fn shape(&self) -> u64 {
+        0
+    }
 }
 
 impl<T: Serialize + DeserializeOwned> Snapshot for T {
     fn save(&self, to: &mut dyn Write) -> Result<(), BoxError> {
-        encoding::write(self, to)
+        self.save_as(Format::Second, to)
+    }
+
+    fn save_as(&self, format: Format, to: &mut dyn Write) -> Result<(), BoxError> {
+        encoding::write(self, format, to)
+    }
+
+    fn round_trip(&self) -> Result<Option<RoundTrip>, BoxError> {
+        RoundTrip::of(self).map(Some)
+    }
+
+    fn shape(&self) -> u64 {
+        shape_of::<T>()
     }
 
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), BoxError> {

@@ -4,7 +4,7 @@
 //! log time enters a new period. All nodes see the same log times, and therefore hash the same states. Ticks advance the
 //! log time until the last command is covered. A large state is copied, and hashed on another thread.
 //!
-//! Nothing is stored: a node hashes the state that it restores. A stored hash could come from another build.
+//! A node hashes the state that it restores. A stored hash could come from another build.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use consensus_api::{LogIndex, LogTime};
 use replica::catch_panic;
 use runtime::time::Instant;
 
-use super::executor::Executor;
+use super::executor::{Executor, StateCopy};
 use super::{BoxError, MachineError};
 
 /// The fingerprint of a state that cannot be compared with the states of other nodes.
@@ -70,6 +70,10 @@ impl StateHash {
         Ok(())
     }
 
+    pub(super) fn last(&self) -> u64 {
+        self.hash
+    }
+
     /// Returns the hash and its index for other nodes. An incomparable state passes for the blank state at index zero.
     pub(super) fn reported(&self) -> (u64, Option<LogIndex>) {
         if self.hash == INCOMPARABLE { (0, Some(LogIndex::ZERO)) } else { (self.hash, self.hashed_at) }
@@ -110,13 +114,14 @@ impl StateHash {
             return self.update(executor);
         }
         if may_copy() {
-            self.spawn(executor);
+            let Some(copy) = executor.copy() else { return self.update(executor) };
+            self.spawn(copy);
         }
         Ok(())
     }
 
-    fn spawn(&mut self, executor: &dyn Executor) {
-        let (copy, running) = (executor.copy(), Running { result: Arc::default(), hashed_at: None });
+    fn spawn(&mut self, copy: Box<dyn StateCopy>) {
+        let running = Running { result: Arc::default(), hashed_at: None };
         let result = running.result.clone();
         let hash = move || _ = result.set(timed(move || copy.fingerprint()));
         match std::thread::Builder::new().name("state-hash".into()).spawn(hash) {

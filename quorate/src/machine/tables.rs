@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   state      "applied"                 ──▶ Header: the applied state, and where the stream is
+//!              "extension"               ──▶ the fields of the header that version 0.1.0 lacks
 //!              "chunk" + side + number   ──▶ the next part of the stream of a state in memory
 //!   sessions   see `sessions`
 //!   records    see `records`
@@ -19,6 +20,7 @@ use consensus_api::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::executor::MachineKind;
 use super::{BoxError, MachineError};
 
 /// The names of the tables that a store needs for a [`Machine`](super::Machine).
@@ -29,6 +31,7 @@ pub(super) const SESSIONS: Table = Table(1);
 pub(super) const RECORDS: Table = Table(2);
 
 const HEADER_KEY: &[u8] = b"applied";
+const EXTENSION_KEY: &[u8] = b"extension";
 /// A stream is split, because a store reads and compresses each value as a whole.
 const CHUNK_BYTES: usize = 1 << 20;
 /// A stream is flushed after this many chunks. An encoder is faster than a disk, and would fill all write buffers.
@@ -53,23 +56,64 @@ impl Stream {
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Header {
-    /// The highest version that an executed command has required.
+    /// The highest version that an executed command has required, [packed](super::format) with the format.
     pub(super) version: u32,
-    pub(super) is_on_disk: bool,
+    is_on_disk: bool,
     pub(super) stream: Stream,
     applied: (LogId, LogTime, u64, Option<AppliedMembership>, DuplicateFilter),
+    #[serde(skip)]
+    pub(super) extension: Extension,
+}
+
+/// It is stored with the header's index, because version 0.1.0 may replace the header and leave this record.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct Extension {
+    has_own_database: bool,
+    /// How far [`Context::index`](super::Context::index) is ahead of the log.
+    pub(super) index_offset: u64,
+    pub(super) saved_by: Option<SavedBy>,
+}
+
+/// The build that has saved a state in memory, and its hashes of that state.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) struct SavedBy {
+    pub(super) version: u32,
+    pub(super) shape: u64,
+    pub(super) fingerprint: u64,
+    pub(super) exact_hash: Option<u64>,
 }
 
 impl Header {
-    pub(super) fn new(applied: &AppliedState, version: u32, is_on_disk: bool) -> Header {
+    pub(super) fn new(applied: &AppliedState, version: u32, kind: MachineKind, index_offset: u64) -> Header {
         let AppliedState { position, log_time, hash, membership, duplicates, .. } = applied.clone();
         let applied = (position, log_time, hash, membership, duplicates);
-        Header { version, is_on_disk, stream: Stream::default(), applied }
+        let extension = Extension { has_own_database: kind == MachineKind::OwnDatabase, index_offset, saved_by: None };
+        Header { version, is_on_disk: kind == MachineKind::OnDisk, stream: Stream::default(), applied, extension }
     }
 
     /// Returns `None` if the tables are blank.
     pub(super) fn read<T: TableRead + ?Sized>(tables: &T) -> Result<Option<Header>, MachineError> {
-        Ok(tables.get(STATE, HEADER_KEY)?.map(|bytes| codec::decode(&bytes)).transpose()?)
+        let Some(header) = tables.get(STATE, HEADER_KEY)? else { return Ok(None) };
+        let header: Header = codec::decode(&header)?;
+        let stored = tables.get(STATE, EXTENSION_KEY)?.map(|bytes| codec::decode::<(LogIndex, Extension)>(&bytes));
+        let (_, extension) = stored.transpose()?.filter(|(index, _)| *index == header.index()).unwrap_or_default();
+        Ok(Some(Header { extension, ..header }))
+    }
+
+    pub(super) fn index(&self) -> LogIndex {
+        self.applied.0.index
+    }
+
+    pub(super) fn has_stream(&self) -> bool {
+        self.stream.chunks > 0
+    }
+
+    pub(super) fn kind(&self) -> MachineKind {
+        match (self.extension.has_own_database, self.is_on_disk) {
+            (true, _) => MachineKind::OwnDatabase,
+            (false, true) => MachineKind::OnDisk,
+            (false, false) => MachineKind::InMemory,
+        }
     }
 
     /// Returns the applied index that would survive a power failure.
@@ -80,6 +124,7 @@ impl Header {
 
     pub(super) fn put(&self, batch: &mut TableBatch) -> Result<(), MachineError> {
         batch.put(STATE, HEADER_KEY, codec::encode(self)?);
+        batch.put(STATE, EXTENSION_KEY, codec::encode(&(self.index(), self.extension))?);
         Ok(())
     }
 
@@ -96,6 +141,16 @@ impl Header {
 /// Fails with a [`MachineError`] if the tables cannot be read, or if another kind of state machine has written them.
 pub fn read_applied(tables: &dyn TableRead) -> Result<AppliedState, BoxError> {
     Ok(Header::read(tables)?.map(Header::into_applied).unwrap_or_default())
+}
+
+/// Removes the members, the ballot and the processes of the old cluster from the tables of a backup, durably.
+#[cfg(feature = "rocksdb")]
+pub(crate) fn strip_cluster_state(tables: &dyn Tables) -> Result<(), BoxError> {
+    let (mut header, mut batch) = (Header::read(tables)?.ok_or("it holds no state")?, TableBatch::default());
+    let (position, _, _, membership, duplicates) = &mut header.applied;
+    (position.ballot, *membership, *duplicates) = (consensus_api::Ballot::ZERO, None, DuplicateFilter::default());
+    header.put(&mut batch)?;
+    Ok(tables.write(batch).and_then(|()| tables.flush())?)
 }
 
 /// Writes a stream beside the stream `current`, and returns where it is. Adds to `batch` the removal of any chunks that an

@@ -2,7 +2,10 @@
 
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
+mod batches;
+mod empty_ranges;
 mod records;
+mod restarts;
 mod sessions;
 
 use std::io::{Read, Write};
@@ -23,7 +26,7 @@ use super::*;
 struct Register<const VERSION: u32 = 1> {
     text: String,
     hash_time: Duration,
-    /// `save` meets the test here twice.
+    /// `save` meets the test here twice, except with the initial state.
     gate: Option<Arc<Barrier>>,
 }
 
@@ -50,7 +53,7 @@ impl<const V: u32> InMemoryStateMachine for Register<V> {
 impl<const V: u32> Snapshot for Register<V> {
     fn save(&self, to: &mut dyn Write) -> Result<(), BoxError> {
         to.write_all(self.text.as_bytes())?;
-        self.gate.iter().for_each(|gate| _ = [gate.wait(), gate.wait()]);
+        self.gate.iter().filter(|_| !self.text.is_empty()).for_each(|gate| _ = [gate.wait(), gate.wait()]);
         if self.text.ends_with("unsavable") { Err("out of order".into()) } else { Ok(()) }
     }
 
@@ -74,7 +77,14 @@ struct Node<M = Register> {
 
 fn try_open<M: Machine>(machine: M, tables: &Arc<MemoryTables>) -> Result<Node<M>, MachineError> {
     let reader = Reader::new(machine);
-    Adapter::open(reader.clone(), tables.clone(), &members(0)).map(|adapter| Node { adapter, reader, millis: 1 })
+    let environment = Environment {
+        tables: tables.clone(),
+        directory: None,
+        folder: "".as_ref(),
+        founders: &members(0),
+        format: Format::First,
+    };
+    Adapter::open(reader.clone(), environment).map(|adapter| Node { adapter, reader, millis: 1 })
 }
 
 fn open(tables: &Arc<MemoryTables>) -> Node {
@@ -82,7 +92,7 @@ fn open(tables: &Arc<MemoryTables>) -> Node {
 }
 
 fn keyed(key: &str, command: &impl serde::Serialize) -> Envelope {
-    let (session, command) = (SessionId::Key(key.into()), encoding::encode(command).unwrap().into());
+    let (session, command) = (SessionId::Key(key.into()), rmp_serde::to_vec_named(command).unwrap().into());
     Envelope { version: 1, session, number: 1, acked_below: 1, ttl_ms: 0, created: LogTime::default(), command }
 }
 
@@ -91,7 +101,7 @@ fn payload(envelope: &Envelope) -> Payload {
 }
 
 fn reply(text: &str) -> Option<Data> {
-    Some(encoding::encode(text).unwrap().into())
+    Some(rmp_serde::to_vec_named(text).unwrap().into())
 }
 
 impl<M: Machine> Node<M> {
@@ -109,7 +119,7 @@ impl<M: Machine> Node<M> {
     }
 
     fn submit(&mut self, envelope: &Envelope) -> Outcome {
-        codec::decode(&self.try_apply(payload(envelope)).unwrap()).unwrap()
+        Outcome::decode(self.try_apply(payload(envelope)).unwrap())
     }
 
     /// Executes a new command.
@@ -201,7 +211,7 @@ fn an_installed_snapshot_replaces_the_state_for_existing_readers() {
 fn a_state_that_shrinks_leaves_no_chunks_behind() {
     let tables = Arc::default();
     let mut node = open(&tables);
-    for (bytes, expected_records) in [((2 << 20) + 1, 4), (1 << 20, 2), (1, 2)] {
+    for (bytes, expected_records) in [((2 << 20) + 1, 5), (1 << 20, 3), (1, 3)] {
         let state: String = ('a'..='w').cycle().take(bytes).collect();
         node.set(&state);
         node.adapter.flush().unwrap();
@@ -238,7 +248,7 @@ fn a_save_that_breaks_off_keeps_the_earlier_state_and_is_not_followed_by_another
     let mut restarted = open(&tables);
     assert_eq!(restarted.set("c"), "a");
     restarted.adapter.flush().unwrap();
-    assert_eq!((open(&tables).text().unwrap(), record_count(&tables, tables::STATE)), ("c".into(), 2));
+    assert_eq!((open(&tables).text().unwrap(), record_count(&tables, tables::STATE)), ("c".into(), 3));
 }
 
 #[test]
@@ -323,7 +333,7 @@ fn bytes_that_are_no_envelope_change_nothing() {
     let mut node = open(&Arc::default());
     let raw = Payload::Command { id: RequestId::default(), data: "a".into() };
     for payload in [raw, payload(&Envelope { number: 0, acked_below: 0, ..keyed("k", &"a") })] {
-        assert_eq!(codec::decode(&node.try_apply(payload).unwrap()), Ok(Outcome::Invalid));
+        assert_eq!(Outcome::decode(node.try_apply(payload).unwrap()), Outcome::Invalid);
     }
     assert_eq!(node.text().unwrap(), "");
 }

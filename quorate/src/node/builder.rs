@@ -10,6 +10,7 @@ use replica::SnapshotSettings;
 #[cfg(feature = "quic")]
 use transport_quic::TransportLimits;
 
+use super::database_folder::DatabaseFolder;
 use super::error::StartError;
 use super::link::Network;
 use super::settings::Settings;
@@ -52,6 +53,7 @@ impl Builder {
             #[cfg(feature = "quic")]
             transport_limits: TransportLimits::default(),
             seed: None,
+            database_folder: None,
             #[cfg(feature = "quic")]
             service_address: None,
         };
@@ -142,6 +144,11 @@ impl Builder {
     #[cfg(feature = "quic")]
     pub fn transport_limits(mut self, limits: TransportLimits) -> Builder {
         self.settings.transport_limits = limits;
+        self
+    }
+
+    pub(crate) fn database_folder(mut self, folder: DatabaseFolder) -> Builder {
+        self.settings.database_folder = Some(folder);
         self
     }
 

@@ -1,19 +1,21 @@
 //! A data directory with RocksDB as a node's store.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use consensus_api::{Era, NodeId, StoreError, StoreOwner, StoreStart};
+use consensus_api::{Era, NodeId, SnapshotId, Store, StoreError, StoreOwner, StoreStart};
 use replica::scrub::{Scrub, ScrubPass};
-use storage_rocks::{MEMORY_BYTES_DEFAULT, RocksStore, StorageError, StoreOptions};
+use storage_rocks::{MEMORY_BYTES_DEFAULT, Restore, RocksStore, StorageError, StoreOptions};
 
 use super::builder::Builder;
 use super::error::StartError;
 use super::handle::Node;
 use super::open::{OpenStore, while_in_use};
 use super::store::{SupervisedStore, on_disk};
-use crate::machine::{Machine, TABLES, read_applied};
+use crate::machine::{Machine, TABLES, read_applied, strip_cluster_state};
 
 impl Builder {
     /// Restarts a member like [`start`](Builder::start), but never bootstraps a cluster. A program should call `start`
@@ -30,6 +32,28 @@ impl Builder {
             return Err(StartError::NoCluster { directory });
         }
         self.start(directory, machine).await
+    }
+
+    /// Creates this node's data directory from a file that [`Node::backup`] has written. Restore the same file at every
+    /// founder of a **new** cluster, and then [`start`](Builder::start) them. They may have other ids, addresses and
+    /// another engine than the old cluster, which must be stopped.
+    ///
+    /// # Errors
+    /// Fails if the file is unreadable or damaged, or if the directory exists and is not empty. Nothing is changed then.
+    #[expect(clippy::disallowed_methods, reason = "it runs on a thread that may wait")]
+    pub async fn restore(&self, backup: impl Into<PathBuf>, directory: impl Into<PathBuf>) -> Result<(), StartError> {
+        let (backup, directory): (PathBuf, PathBuf) = (backup.into(), directory.into());
+        let restore = Restore {
+            owner: StoreOwner::new(self.settings.node, self.settings.engine.name()),
+            tables: TABLES,
+            applied: read_applied,
+            strip_cluster_state: |tables| strip_cluster_state(&*tables),
+        };
+        on_disk(move || {
+            let file = File::open(&backup).map_err(|source| StartError::NoBackup { path: backup, source })?;
+            Ok(restore.run(file, &directory).map(drop)?)
+        })
+        .await
     }
 }
 
@@ -78,6 +102,14 @@ impl SupervisedStore for RocksStore {
 
     fn repair_tables(&self) -> Result<bool, StoreError> {
         Ok(RocksStore::repair_tables(self)?)
+    }
+
+    fn directory(&self) -> Option<&Path> {
+        Some(self.path())
+    }
+
+    fn export(&self, snapshot: SnapshotId, mut to: &mut dyn Write) -> Result<(), StoreError> {
+        Ok(self.snapshots().export_with_cluster(self.ident().cluster, snapshot, &mut to)?)
     }
 
     fn scrub(self: Arc<Self>) -> Option<Arc<dyn Scrub>> {

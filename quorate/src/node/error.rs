@@ -58,6 +58,14 @@ pub enum StartError {
     #[cfg(feature = "rocksdb")]
     #[error(transparent)]
     Directory(#[from] storage_rocks::StorageError),
+    /// The file that should be restored cannot be opened.
+    #[error("cannot open the backup {}: {source}; name a file that `Node::backup` has written", .path.display())]
+    NoBackup {
+        /// The path of the file.
+        path: std::path::PathBuf,
+        /// The error of the file system.
+        source: std::io::Error,
+    },
     /// The directory that was passed to [`Builder::restart`](crate::Builder::restart) is missing, or has no cluster.
     #[cfg(feature = "rocksdb")]
     #[error(

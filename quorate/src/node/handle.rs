@@ -1,12 +1,14 @@
 //! The handle of a running node: reads, the status, and the shutdown.
 
+use std::io::Write;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use consensus_api::{
-    InitialCluster, ReadMode, Rejection, ReplicaStatus, ReplicatedLog, RequestError, StoreCounts, Tables,
+    InitialCluster, ReadMode, Rejection, ReplicaStatus, ReplicatedLog, RequestError, SnapshotId, StoreCounts,
+    StoreError, Tables,
 };
 use node_metrics::Format;
 use replica::Replica;
@@ -18,7 +20,7 @@ use super::link::LinkObserver;
 use super::proposer::Proposer;
 use super::settings::Settings;
 use super::supervisor::Outcome;
-use crate::machine::{Machine, Reader};
+use crate::machine::{FullSnapshots, Machine, Reader};
 
 /// The minimum time that a leader allows for the transfer of its leadership before a shutdown.
 const TRANSFER_TIMEOUT_MIN: Duration = Duration::from_secs(1);
@@ -37,6 +39,9 @@ pub struct Node<M = ()> {
     pub(super) reader: Reader<M>,
 }
 
+/// Writes a snapshot of the node's store as a backup.
+type Export = Box<dyn Fn(SnapshotId, &mut dyn Write) -> Result<(), StoreError> + Send + Sync>;
+
 /// It holds neither the store nor the link, so that both are free once the node has stopped.
 pub(super) struct Shared {
     pub(super) replica: Arc<Replica>,
@@ -45,6 +50,8 @@ pub(super) struct Shared {
     pub(super) proposer: Proposer,
     pub(super) link: LinkObserver,
     pub(super) tables: Weak<dyn Tables>,
+    pub(super) snapshots: Weak<FullSnapshots>,
+    pub(super) export: Export,
     pub(super) store_counts: Box<dyn Fn() -> StoreCounts + Send + Sync>,
     pub(super) outcome: Outcome,
     /// Whether this run of the node was seen to be a member.
@@ -86,7 +93,8 @@ impl<M: Machine> Node<M> {
         };
         let locked = timeout_at(deadline, self.reader.lock()).await.map_err(lags)?;
         let machine = self.shared.explain(locked).await?;
-        let result = machine.with_state(|| self.shared.tables.upgrade(), read);
+        let tables = || Some(self.shared.proposer.progress.empty_ranges.over(self.shared.tables.upgrade()?));
+        let result = machine.with_state(tables, read);
         result.map_err(|error| RequestError::Stopped { reason: error.to_string() })
     }
 }

@@ -16,6 +16,7 @@ use super::greeter::Greeter;
 use super::quic::{self, Security};
 use super::settings::Settings;
 use super::store::SupervisedStore;
+use crate::machine::FullSnapshots;
 
 /// How a node reaches its peers. [`Builder::new`](crate::Builder::new) converts two kinds of value into it:
 ///
@@ -106,13 +107,14 @@ impl Link {
         }
     }
 
-    /// Replaces the store's damaged tables by a peer's snapshot.
+    /// Replaces the store's tables by a peer's snapshot.
     pub(super) async fn fetch_tables<S: SupervisedStore>(
         &self,
         settings: &Settings,
         store: &Arc<S>,
     ) -> Result<(), StartError> {
-        let (base, transfer) = (consensus_api::LogStore::base(&*store.log()).index, &settings.snapshots.transfer);
+        let base = consensus_api::LogStore::base(&*store.log()).index.max(consensus_api::LogIndex(1));
+        let transfer = &settings.snapshots.transfer;
         let fetch = async |transport| {
             Ok(replica::fetch_snapshot(store.snapshots(), transport, base, transfer).await.map(drop)?)
         };
@@ -127,11 +129,16 @@ impl Link {
         }
     }
 
-    pub(super) fn parts(&self, store: &impl SupervisedStore, machine: impl StateMachine) -> Parts {
+    pub(super) fn parts(
+        &self,
+        store: &impl SupervisedStore,
+        machine: impl StateMachine,
+        snapshots: Arc<FullSnapshots>,
+    ) -> Parts {
         match self {
             #[cfg(feature = "quic")]
-            Link::Quic(transport) => Parts::new(store.log(), transport.clone(), machine, store.snapshots()),
-            Link::Custom(greeter) => Parts::new(store.log(), greeter.clone(), machine, store.snapshots()),
+            Link::Quic(transport) => Parts::new(store.log(), transport.clone(), machine, snapshots),
+            Link::Custom(greeter) => Parts::new(store.log(), greeter.clone(), machine, snapshots),
         }
     }
 

@@ -48,8 +48,8 @@ impl OpenStore for InMemory {
 }
 
 impl Builder {
-    /// Starts a founder of a cluster, or restarts any member. `machine` must be in its initial state; the node restores
-    /// it from `store`, and repairs damaged tables first.
+    /// Starts a founder of a cluster, or restarts any member. `machine` is the initial state of a new cluster.
+    /// Otherwise the node restores it from `store`, and repairs damaged tables first.
     ///
     /// With a blank store the call bootstraps a new cluster, and waits without a time limit until **all**
     /// [peers](Builder::peers) have started. Without peers, the new cluster has this node as its only member. A restart
@@ -66,8 +66,8 @@ impl Builder {
     /// [`start`](Builder::start).
     ///
     /// If the store belongs to no cluster yet, the node calls `ask`. That function must carry the request to any
-    /// member, for example through the program's own API, and return the result of [`Node::add_learner`] there. The new
-    /// node then receives the state from the leader, and votes after [`Node::promote`].
+    /// member, for example through the program's own API, and return the result of [`Node::add_learner`] there. The call returns once the node has
+    /// a snapshot of a member. The node votes after [`Node::promote`].
     ///
     /// # Errors
     /// Fails like [`start`](Builder::start), or with [`StartError::Join`] if `ask` fails. It is safe to try again with

@@ -1,8 +1,8 @@
 //! Proposes typed commands, and repeats them until their outcome is known.
 //!
 //! ```text
-//!   command ──▶ wait for its version ──▶ a number in this node's session, or an idempotency key ──▶ the log
-//!                                              ▲──── no leader, or the reply was lost with a snapshot ───┘
+//!   command ──▶ wait for its version ──▶ the queue ──▶ a batch with a number in this node's session ──▶ the log
+//!                                                        ▲── no leader, or the reply was lost with a snapshot ──┘
 //! ```
 
 use std::sync::Arc;
@@ -12,9 +12,12 @@ use consensus_api::session::SessionNumbers;
 use consensus_api::{Data, Rejection, ReplicatedLog, RequestError, codec};
 use parking_lot::Mutex;
 use runtime::time::{Instant, timeout_at};
+use tokio::sync::{mpsc, oneshot};
 
 use super::handle::{Node, RETRY_PAUSE, Shared, may_retry, time_until};
-use crate::machine::{AGE_MAX, Envelope, KEYS_MAX, Machine, Outcome, Progress, SessionId, encoding};
+use crate::machine::{
+    AGE_MAX, BatchedCommand, Envelope, Format, KEYS_MAX, Machine, Outcome, Progress, SessionId, encoding,
+};
 
 /// The maximum length of an idempotency key, in bytes.
 const KEY_BYTES_MAX: usize = 256;
@@ -23,12 +26,30 @@ const KEY_BYTES_MAX: usize = 256;
 pub(super) struct Proposer {
     session: u64,
     numbers: Mutex<SessionNumbers>,
+    /// Its task empties it every few milliseconds, and admission bounds what follows.
+    queue: mpsc::UnboundedSender<Queued>,
     pub(super) progress: Arc<Progress>,
 }
 
 impl Proposer {
-    pub(super) fn new(boot: u64, progress: Arc<Progress>) -> Proposer {
-        Proposer { session: boot, numbers: Mutex::new(SessionNumbers::starting_at(1)), progress }
+    pub(super) fn new(boot: u64, progress: Arc<Progress>) -> (Proposer, mpsc::UnboundedReceiver<Queued>) {
+        let (queue, receiver) = mpsc::unbounded_channel();
+        (Proposer { session: boot, numbers: Mutex::new(SessionNumbers::starting_at(1)), queue, progress }, receiver)
+    }
+}
+
+/// A command that waits for an entry.
+pub(super) struct Queued {
+    version: u32,
+    key: String,
+    encoded: Vec<u8>,
+    pub(super) deadline: Instant,
+    pub(super) reply: oneshot::Sender<Result<Bytes, RequestError>>,
+}
+
+impl Queued {
+    pub(super) fn command(&self) -> BatchedCommand<'_> {
+        BatchedCommand { version: self.version, key: &self.key, encoded: &self.encoded }
     }
 }
 
@@ -41,6 +62,19 @@ struct Outstanding<'a> {
 impl Drop for Outstanding<'_> {
     fn drop(&mut self) {
         self.numbers.lock().responded(self.number);
+    }
+}
+
+/// Returns the reply in the outcome of a command.
+pub(super) fn reply_of(outcome: Outcome) -> Result<Bytes, RequestError> {
+    match outcome {
+        Outcome::Executed(reply) | Outcome::Repeated(reply) => {
+            let reason = "it is not decoded as it was encoded, or the kept replies have reached their limit";
+            reply.map(|reply| reply.0).ok_or_else(|| RequestError::ReplyLost { reason: reason.into() })
+        }
+        Outcome::Expired => Err(Rejection::NotReady.into()),
+        Outcome::Full => Err(Rejection::TooManyKeys { limit: KEYS_MAX as u64 }.into()),
+        Outcome::Invalid => unreachable!("the adapter decodes every envelope"),
     }
 }
 
@@ -78,10 +112,10 @@ impl<M: Machine> Node<M> {
     }
 
     async fn propose_typed(&self, key: Option<&str>, command: M::Input) -> Result<M::Output, RequestError> {
-        let (version, encoded) = (M::version_for(&command), encoding::encode_command(&command));
+        let (version, encoded) = (M::version_for(&command), encoding::encode_command(&command, self.shared.format()));
         drop(command);
         let encoded = encoded.map_err(|error| invalid(format!("{error}; use a type that decodes what it encodes")))?;
-        let reply = self.propose_encoded(key, version, encoded.into()).await?;
+        let reply = self.propose_encoded(key, version, encoded).await?;
         encoding::decode(&reply)
             .map_err(|error| RequestError::ReplyLost { reason: format!("cannot decode it: {error}") })
     }
@@ -93,35 +127,78 @@ impl<M> Node<M> {
         &self,
         key: Option<&str>,
         version: u32,
-        command: Bytes,
+        encoded: Vec<u8>,
     ) -> Result<Bytes, RequestError> {
-        self.shared.as_member(self.shared.propose(key, version, command)).await
+        let (shared, deadline) = (&self.shared, self.shared.deadline());
+        // The rare cases are boxed, because each call would otherwise move their large futures.
+        if version > shared.proposer.progress.version() {
+            Box::pin(shared.as_member(shared.check_version(version, deadline))).await?;
+        }
+        if shared.format() == Format::First {
+            return Box::pin(shared.as_member(shared.propose_alone(key, version, encoded.into(), deadline))).await;
+        }
+        let (reply, replied) = oneshot::channel();
+        // If the task has ended, the reply is dropped.
+        let _ = shared.proposer.queue.send(Queued {
+            version,
+            key: key.unwrap_or_default().into(),
+            encoded,
+            deadline,
+            reply,
+        });
+        replied.await.unwrap_or_else(|_| Err(RequestError::Stopped { reason: "its runtime has ended".into() }))
     }
 }
 
 impl Shared {
-    async fn propose(&self, key: Option<&str>, version: u32, command: Bytes) -> Result<Bytes, RequestError> {
-        let deadline = self.deadline();
-        self.check_version(version, deadline).await?;
-        let Proposer { session, numbers, progress } = &self.proposer;
-        let (created, command) = (progress.log_time(), Data(command));
-        if let Some(key) = key {
-            let ttl_ms = u64::try_from(self.settings.key_ttl.as_millis()).unwrap_or(u64::MAX);
-            let session = SessionId::Key(key.into());
-            let envelope = Envelope { version, session, number: 1, acked_below: 1, ttl_ms, created, command };
-            return self.repeat(envelope, deadline).await;
+    /// Returns the latest format that all members read.
+    fn format(&self) -> Format {
+        match self.proposer.progress.format() {
+            Format::First if self.replica.members_format() < Format::Second as u32 => Format::First,
+            _ => Format::Second,
         }
-        let number = numbers.lock().allocate();
+    }
+
+    pub(super) fn key_ttl_ms(&self) -> u64 {
+        u64::try_from(self.settings.key_ttl.as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// Proposes a command in the first format.
+    async fn propose_alone(
+        &self,
+        key: Option<&str>,
+        version: u32,
+        command: Data,
+        deadline: Instant,
+    ) -> Result<Bytes, RequestError> {
+        if encoding::format_of(&command) > Format::First {
+            return Err(invalid(
+                "a member on Quorate 0.1.0 would decode it wrongly; upgrade and start all members".into(),
+            ));
+        }
+        let Some(key) = key else { return self.propose_in_session(version, command, 1, deadline).await };
+        let created = self.proposer.progress.log_time();
+        self.repeat(Envelope::with_key(key, self.key_ttl_ms(), created, version, command), 1, deadline).await
+    }
+
+    /// Proposes an entry with `count` commands under the next number of this node's session.
+    pub(super) async fn propose_in_session(
+        &self,
+        version: u32,
+        command: Data,
+        count: usize,
+        deadline: Instant,
+    ) -> Result<Bytes, RequestError> {
+        let Proposer { session, numbers, progress, .. } = &self.proposer;
+        let (number, created) = (numbers.lock().allocate(), progress.log_time());
         let _outstanding = Outstanding { numbers, number };
         let (session, acked_below) = (SessionId::Process(*session), numbers.lock().acked_below());
-        self.repeat(Envelope { version, session, number, acked_below, ttl_ms: 0, created, command }, deadline).await
+        self.repeat(Envelope { version, session, number, acked_below, ttl_ms: 0, created, command }, count, deadline)
+            .await
     }
 
     /// Waits for the members' reports, which a node lacks for a second after its start.
     async fn check_version(&self, required: u32, deadline: Instant) -> Result<(), RequestError> {
-        if required <= self.proposer.progress.version() {
-            return Ok(());
-        }
         let halfway = deadline - time_until(deadline) / 2;
         let reached = timeout_at(halfway, self.wait_for_version(required)).await;
         let current = || self.version_in(&self.replica.status());
@@ -129,17 +206,13 @@ impl Shared {
     }
 
     /// Proposes the envelope until it has an outcome.
-    async fn repeat(&self, mut envelope: Envelope, deadline: Instant) -> Result<Bytes, RequestError> {
+    async fn repeat(&self, mut envelope: Envelope, count: usize, deadline: Instant) -> Result<Bytes, RequestError> {
         // Once an attempt may have been applied, the rejection of a later attempt proves nothing.
         let (since, mut is_in_doubt) = (Instant::now(), false);
         let unknown =
             || RequestError::Unknown { waited_ms: u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX) };
         loop {
-            let rejection = match self.attempt(&envelope, deadline).await {
-                Ok(Outcome::Executed(reply) | Outcome::Repeated(reply)) => {
-                    let reason = "it cannot be encoded, or the kept replies have reached their limit";
-                    return reply.map(|reply| reply.0).ok_or_else(|| RequestError::ReplyLost { reason: reason.into() });
-                }
+            let rejection = match self.attempt(&envelope, count, deadline).await {
                 // The session may have forgotten an earlier attempt.
                 Ok(Outcome::Expired) if is_in_doubt && since.elapsed() > AGE_MAX / 2 => return Err(unknown()),
                 // This node had not seen a recent log time, as in a cluster that was idle.
@@ -147,9 +220,10 @@ impl Shared {
                     envelope.created = self.proposer.progress.log_time();
                     continue;
                 }
-                Ok(Outcome::Expired) => Rejection::NotReady,
-                Ok(Outcome::Full) => Rejection::TooManyKeys { limit: KEYS_MAX as u64 },
-                Ok(Outcome::Invalid) => unreachable!("the adapter decodes every envelope"),
+                Ok(outcome) => match reply_of(outcome) {
+                    Err(RequestError::Rejected(rejection)) => rejection,
+                    reply => return reply,
+                },
                 Err(RequestError::Rejected(rejection)) => rejection,
                 Err(RequestError::Unknown { .. }) => {
                     is_in_doubt = true;
@@ -165,9 +239,9 @@ impl Shared {
         }
     }
 
-    async fn attempt(&self, envelope: &Envelope, deadline: Instant) -> Result<Outcome, RequestError> {
+    async fn attempt(&self, envelope: &Envelope, count: usize, deadline: Instant) -> Result<Outcome, RequestError> {
         let entry = codec::encode(envelope).map_err(|error| invalid(format!("{error}; split it")))?;
-        let applied = self.replica.propose(entry, time_until(deadline)).await?;
-        codec::decode_shared(&applied.reply).map_err(|error| RequestError::ReplyLost { reason: error.to_string() })
+        let applied = self.replica.propose_batch(entry, count, time_until(deadline)).await?;
+        Ok(Outcome::decode(applied.reply))
     }
 }

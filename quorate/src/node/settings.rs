@@ -10,6 +10,7 @@ use consensus_api::{
 };
 use replica::{ReplicaError, SnapshotSettings};
 
+use super::database_folder::DatabaseFolder;
 use super::error::StartError;
 use super::link::Network;
 use crate::engine::EngineFactory;
@@ -35,6 +36,8 @@ pub(super) struct Settings {
     #[cfg(feature = "quic")]
     pub(super) transport_limits: transport_quic::TransportLimits,
     pub(super) seed: Option<u64>,
+    /// The folder that a test keeps across restarts.
+    pub(super) database_folder: Option<DatabaseFolder>,
     #[cfg(feature = "quic")]
     pub(super) service_address: Option<String>,
 }

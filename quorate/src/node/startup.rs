@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use consensus_api::{
-    ClusterId, EngineConfig, InitialCluster, Membership, NodeId, ReplicatedLog, StateMachine, StoreOwner, Tables,
+    ClusterId, EngineConfig, InitialCluster, LogStore, Membership, NodeId, ReplicatedLog, StateMachine, StoreError,
+    StoreOwner, Tables,
 };
 use replica::ReplicaConfig;
 
@@ -11,11 +12,12 @@ use super::error::StartError;
 use super::handle::{Node, Shared};
 use super::join::{JoinRequest, JoinTicket};
 use super::link::Link;
+use super::proposal_queue;
 use super::proposer::Proposer;
 use super::settings::Settings;
 use super::store::{SupervisedStore, on_disk};
 use super::supervisor;
-use crate::machine::{Adapter, BoxError, Machine, Progress, Reader};
+use crate::machine::{Adapter, BoxError, Environment, Format, FullSnapshots, Machine, Progress, Reader, read_applied};
 
 /// The maximum number of requests in flight at one node.
 const REQUESTS_MAX: usize = 65_536;
@@ -60,7 +62,7 @@ impl<S: SupervisedStore> Listening<S> {
         let initial = self.link.wait_for_founders(&self.settings, &*self.store).await?;
         let ready = self.enter(initial)?;
         tracing::info!(cluster = %ready.cluster, founders, "cluster bootstrapped");
-        Ok(ready)
+        Ok(Ready { format: Format::Second, ..ready })
     }
 
     /// Joins a running cluster as a learner; see [`JoinRequest`]. Returns at once, without a call of `ask`, if the
@@ -97,7 +99,7 @@ impl<S: SupervisedStore> Listening<S> {
         if let Some(peer) = self.settings.peers.keys().copied().find(is_unknown) {
             return Err(StartError::UnknownPeer { peer, founders: founders.all_voters().collect() });
         }
-        Ok(Ready { node: self, cluster, founders })
+        Ok(Ready { node: self, cluster, founders, format: Format::First })
     }
 }
 
@@ -106,6 +108,8 @@ pub struct Ready<S> {
     node: Listening<S>,
     cluster: ClusterId,
     founders: Membership,
+    /// The format for blank tables. A cluster that this start has not bootstrapped may have members of version 0.1.0.
+    format: Format,
 }
 
 impl<S: SupervisedStore> Ready<S> {
@@ -152,11 +156,24 @@ impl<S: SupervisedStore> Ready<S> {
     ///
     /// # Errors
     /// Fails if the state or the log cannot be recovered.
-    pub async fn start<M: Machine>(self, machine: M) -> Result<Node<M>, StartError> {
+    pub async fn start<M: Machine>(mut self, machine: M) -> Result<Node<M>, StartError> {
         let mut is_repaired = self.repair_tables(|| ()).await?;
+        self.fetch_initial_state().await?;
+        let folder = self.node.settings.database_folder.get_or_insert_default().clone();
         let (reader, adapter) = loop {
-            let (reader, tables, founders) = (Reader::new(machine.clone()), self.tables(), self.founders.clone());
-            let opening = move || Adapter::open(reader.clone(), tables, &founders).map(|adapter| (reader, adapter));
+            let (reader, store, folder) = (Reader::new(machine.clone()), self.node.store.clone(), folder.clone());
+            let (founders, format) = (self.founders.clone(), self.format);
+            let opening = move || {
+                let folder = &folder.create(M::KIND, store.directory())?;
+                let environment = Environment {
+                    tables: store.tables(),
+                    directory: store.directory(),
+                    folder,
+                    founders: &founders,
+                    format,
+                };
+                Adapter::open(reader.clone(), environment).map(|adapter| (reader, adapter))
+            };
             match on_disk(opening).await {
                 // Damage often shows only when the state is read.
                 Err(_) if !is_repaired && self.repair_tables(|| ()).await? => is_repaired = true,
@@ -170,6 +187,22 @@ impl<S: SupervisedStore> Ready<S> {
             let _ = node.apply_stored_log().await;
         }
         Ok(node)
+    }
+
+    /// Fetches a snapshot for a node that has just joined. The log alone lacks the state with which the founders began.
+    async fn fetch_initial_state(&self) -> Result<(), StartError> {
+        let Listening { settings, store, link } = &self.node;
+        let own = store.clone();
+        let is_blank = move || {
+            read_applied(&*own.tables()).is_ok_and(|applied| applied.membership.is_none())
+                && own.log().recover(0).is_ok_and(|log| log.ballots.last().is_none())
+        };
+        if self.founders.contains(settings.node) || !on_disk(is_blank).await {
+            return Ok(());
+        }
+        tracing::info!("waiting for the snapshot of a member");
+        link.set_cluster(self.cluster, &self.founders);
+        link.fetch_tables(settings, store).await
     }
 
     fn tables(&self) -> Arc<dyn Tables> {
@@ -199,7 +232,7 @@ impl<S: SupervisedStore> Ready<S> {
         progress: Arc<Progress>,
     ) -> Result<Node<M>, StartError> {
         let tables = Arc::downgrade(&self.tables());
-        let Ready { node: Listening { settings, store, link }, cluster, founders } = self;
+        let Ready { node: Listening { settings, store, link }, cluster, founders, .. } = self;
         let ident = store.ident();
         let engine = EngineConfig {
             node: settings.node,
@@ -212,16 +245,24 @@ impl<S: SupervisedStore> Ready<S> {
             options: settings.options_in(&ident.initial)?,
             first_engine: None,
         };
-        let proposer = Proposer::new(engine.boot, progress);
+        let full = Arc::new(FullSnapshots {
+            store: store.snapshots(),
+            tables: store.tables(),
+            demand: progress.demand.clone(),
+        });
+        let (proposer, queue) = Proposer::new(engine.boot, progress);
         link.set_cluster(cluster, &founders);
         let snapshots = settings.snapshots.clone();
         let config = ReplicaConfig { engine, founders, requests_max: REQUESTS_MAX, snapshots };
-        let replica = Arc::new(settings.engine.start(config, link.parts(&*store, machine))?);
-        let open_store = Arc::downgrade(&store);
+        let replica = Arc::new(settings.engine.start(config, link.parts(&*store, machine, full.clone()))?);
+        let (open_store, exporting) = (Arc::downgrade(&store), Arc::downgrade(&store));
+        let closed = || StoreError::recoverable("the node has stopped");
         let shared = Shared {
             was_member: replica.status().engine.membership.contains(settings.node).into(),
             cluster: ident.initial,
             link: link.observer(),
+            snapshots: Arc::downgrade(&full),
+            export: Box::new(move |id, to| exporting.upgrade().ok_or_else(closed)?.export(id, to)),
             store_counts: Box::new(move || open_store.upgrade().map(|store| store.counts()).unwrap_or_default()),
             outcome: supervisor::spawn(&settings, replica.clone(), store, link),
             socket_closed: Default::default(),
@@ -230,6 +271,8 @@ impl<S: SupervisedStore> Ready<S> {
             settings,
             tables,
         };
-        Ok(Node { shared: Arc::new(shared), reader })
+        let shared = Arc::new(shared);
+        runtime::spawn(proposal_queue::run(Arc::downgrade(&shared), queue));
+        Ok(Node { shared, reader })
     }
 }

@@ -1,9 +1,11 @@
 //! What a node needs from its store beyond the log, the tables and the snapshots.
 
 use std::collections::BTreeMap;
+use std::io::Write;
+use std::path::Path;
 use std::sync::Arc;
 
-use consensus_api::{NodeId, Store, StoreError, StoreStart};
+use consensus_api::{NodeId, SnapshotId, Store, StoreError, StoreStart};
 use replica::scrub::Scrub;
 
 /// A store that a node can run on. It remembers the starts of its peers' stores, so that old copies of a data directory
@@ -32,6 +34,17 @@ pub trait SupervisedStore: Store {
     /// Replaces damaged tables from the store's own snapshots or log. Returns false if a peer's snapshot is needed.
     fn repair_tables(&self) -> Result<bool, StoreError> {
         Ok(false)
+    }
+
+    /// Returns the directory in which a program's own database gets a folder. A durable store must have one for that.
+    fn directory(&self) -> Option<&Path> {
+        None
+    }
+
+    /// Writes a stored snapshot as a backup. The default fails.
+    fn export(&self, snapshot: SnapshotId, to: &mut dyn Write) -> Result<(), StoreError> {
+        let _ = (snapshot, to);
+        Err(StoreError::recoverable("only a node with a data directory has backups"))
     }
 
     /// Returns the search for damage, if the store has one.

@@ -9,6 +9,7 @@ use memory::{MemoryNetwork, MemoryStore};
 
 use crate::engine::EngineFactory;
 use crate::machine::read_applied;
+use crate::node::DatabaseFolder;
 use crate::{Builder, Machine, Node, StartError, StopError};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -26,12 +27,14 @@ struct Setup<M> {
     configure: Box<dyn Fn(Builder) -> Builder + Send + Sync>,
     network: MemoryNetwork,
     stores: Vec<Arc<MemoryStore>>,
+    folders: Vec<DatabaseFolder>,
 }
 
 impl<M: Machine> Setup<M> {
     async fn start(&self, id: u64) -> Result<Node<M>, StartError> {
         let peers = (1..=self.stores.len() as u64).map(|peer| (NodeId(peer), format!("node-{peer}:1")));
         let builder = Builder::new(NodeId(id), self.engine, Arc::new(self.network.connect(NodeId(id)))).peers(peers);
+        let builder = builder.database_folder(of_node(&self.folders, id).clone());
         let listening = (self.configure)(builder).bind(of_node(&self.stores, id).clone()).await?;
         listening.bootstrap().await?.start(self.machine.clone()).await
     }
@@ -64,8 +67,15 @@ impl<M: Machine> Cluster<M> {
         let store =
             |id: u64| MemoryStore::new(StoreId(id.into()), StoreOwner::new(NodeId(id), engine.name()), read_applied);
         let stores = (1..=size).map(store).map(Arc::new).collect();
-        let setup =
-            Setup { engine, machine, configure: Box::new(configure), network: MemoryNetwork::default(), stores };
+        let folders = (1..=size).map(|_| DatabaseFolder::default()).collect();
+        let setup = Setup {
+            engine,
+            folders,
+            machine,
+            configure: Box::new(configure),
+            network: MemoryNetwork::default(),
+            stores,
+        };
         let nodes = try_join_all((1..=size).map(|id| setup.start(id))).await?;
         Ok(Cluster { nodes, setup })
     }

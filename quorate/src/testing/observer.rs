@@ -12,7 +12,7 @@ use consensus_api::{
 use parking_lot::Mutex;
 
 use crate::BoxError;
-use crate::machine::{Adapter, Envelope, Outcome, SessionId};
+use crate::machine::{Adapter, CommandBatch, Envelope, Outcome};
 
 const REMEDY: &str = "`apply` must use no clock, random numbers, global state or order of a HashMap, and a snapshot \
                       must hold every field";
@@ -21,11 +21,11 @@ const REMEDY: &str = "`apply` must use no clock, random numbers, global state or
 #[derive(Default)]
 pub(super) struct Observations {
     /// The index at which the command of each idempotency key was executed.
-    pub(super) executed: BTreeMap<SessionId, LogIndex>,
+    pub(super) executed: BTreeMap<String, LogIndex>,
     /// The first hash of the state at each index.
     pub(super) states: BTreeMap<LogIndex, u64>,
-    /// The first hash of the reply at each index.
-    replies: BTreeMap<LogIndex, u64>,
+    /// The first hash of the reply for each key.
+    replies: BTreeMap<String, u64>,
     pub(super) repeats: u64,
     pub(super) installed_snapshots: u64,
     /// The first failure of any node. It outlives a crash of that node.
@@ -61,27 +61,35 @@ impl Observed {
         Ok(())
     }
 
-    fn check_reply(&self, Entry { index, payload, .. }: &Entry, reply: &[u8]) -> Result<(), BoxError> {
+    fn check_reply(&self, Entry { index, payload, .. }: &Entry, reply: &Bytes) -> Result<(), BoxError> {
         let (Payload::Command { id, data } | Payload::Hedged { id, data, .. }) = payload else { return Ok(()) };
         // A read may be an entry too.
-        let Ok(Envelope { session: key, .. }) = codec::decode(data) else { return Ok(()) };
+        let Ok(envelope) = codec::decode::<Envelope>(data) else { return Ok(()) };
+        let Outcome::Executed(Some(replies)) = Outcome::decode(reply.clone()) else { return Ok(()) };
+        let commands = CommandBatch::of(&envelope).into_iter().flat_map(|batch| batch.commands);
+        commands
+            .zip(Outcome::all_in(&replies.0))
+            .try_for_each(|(it, outcome)| self.check_outcome(index, id.origin, it.key, outcome))
+    }
+
+    fn check_outcome(&self, index: &LogIndex, origin: NodeId, key: &str, outcome: Outcome) -> Result<(), BoxError> {
         let (node, seen) = (self.node, &mut *self.observations.lock());
-        let reply = match codec::decode(reply)? {
-            Outcome::Executed(_) if seen.executed.entry(key.clone()).or_insert(*index) != index => {
+        let reply = match outcome {
+            Outcome::Executed(_) if seen.executed.entry(key.into()).or_insert(*index) != index => {
                 return Err("a command was executed twice, which is a bug of the library".into());
             }
             Outcome::Executed(reply) => {
                 Some(reply.ok_or_else(|| format!("the reply to entry {index} cannot be encoded"))?)
             }
             Outcome::Repeated(reply) => {
-                seen.repeats += u64::from(id.origin == node);
+                seen.repeats += u64::from(origin == node);
                 reply
             }
             Outcome::Expired | Outcome::Full | Outcome::Invalid => None,
         };
-        let Some((reply, first)) = reply.zip(seen.executed.get(&key)) else { return Ok(()) };
+        let Some((reply, first)) = reply.zip(seen.executed.get(key)) else { return Ok(()) };
         let hash = (self.hash_reply)(&reply.0)?;
-        if *seen.replies.entry(*first).or_insert(hash) != hash {
+        if *seen.replies.entry(key.into()).or_insert(hash) != hash {
             return Err(format!("node {node} has another reply to entry {first} than was seen before; {REMEDY}").into());
         }
         Ok(())

@@ -28,7 +28,8 @@ use runtime::time::{Instant, sleep};
 
 use super::observer::{Observations, Observed};
 use crate::engine::{EngineFactory, MULTI_PAXOS, QUEPAXA, RAFT};
-use crate::machine::{Adapter, Reader, encoding, fingerprint, read_applied};
+use crate::machine::{Adapter, Environment, Format, Reader, encoding, fingerprint, read_applied};
+use crate::node::DatabaseFolder;
 use crate::{BoxError, Builder, Machine, Node};
 
 const NODES: u64 = 3;
@@ -92,17 +93,27 @@ pub fn simulate<M: Machine>(
     command: impl Fn(u64) -> M::Input,
 ) -> Result<Coverage, Failure> {
     let program = Program {
-        open: &|tables, founders| Adapter::open(Reader::new(machine.clone()), tables, founders),
+        open: &|tables, folder, founders| {
+            let environment = Environment {
+                tables,
+                directory: None,
+                folder: &folder.create(M::KIND, None)?,
+                founders,
+                format: Format::Second,
+            };
+            Adapter::open(Reader::new(machine.clone()), environment)
+        },
         command: &|random| {
             let command = command(random);
-            Ok((M::version_for(&command), encoding::encode_command(&command)?.into()))
+            Ok((M::version_for(&command), encoding::encode_command(&command, Format::Second)?.into()))
         },
         hash_reply: |reply| fingerprint(&encoding::decode::<M::Output>(reply)?),
     };
     program.simulate(seeds)
 }
 
-type OpenAdapter<'a> = dyn Fn(Arc<dyn Tables>, &Membership) -> Result<Adapter, crate::MachineError> + 'a;
+type OpenAdapter<'a> =
+    dyn Fn(Arc<dyn Tables>, &DatabaseFolder, &Membership) -> Result<Adapter, crate::MachineError> + 'a;
 
 /// The program's code, without its types.
 struct Program<'a> {
@@ -155,6 +166,7 @@ struct World<'a> {
     engine: EngineFactory,
     network: MemoryNetwork,
     stores: BTreeMap<NodeId, Arc<MemoryStore>>,
+    folders: BTreeMap<NodeId, DatabaseFolder>,
     /// The running nodes.
     nodes: BTreeMap<NodeId, (Process, Node)>,
     /// The commands whose client has no reply, by their number.
@@ -176,6 +188,7 @@ impl<'a> World<'a> {
             random: SeededRandom::new(seed),
             network: MemoryNetwork::default(),
             stores: (1..=NODES).map(|id| (NodeId(id), Arc::new(store(id)))).collect(),
+            folders: (1..=NODES).map(|id| (NodeId(id), DatabaseFolder::default())).collect(),
             nodes: BTreeMap::new(),
             waiting: BTreeMap::new(),
             attempts: Vec::new(),
@@ -236,7 +249,7 @@ impl<'a> World<'a> {
                     .with(|it| (it.tail_entries, it.transfer.keep_log_for) = (0, Duration::ZERO)),
             );
         let ready = builder.bind(store.clone()).await?.bootstrap().await?;
-        let adapter = (self.program.open)(store.tables(), ready.founders())?;
+        let adapter = (self.program.open)(store.tables(), &self.folders[&id], ready.founders())?;
         let (progress, observations) = (adapter.progress().clone(), self.observations.clone());
         let mut machine =
             Observed { node: id, adapter, tables: store.tables(), hash_reply: self.program.hash_reply, observations };
@@ -276,7 +289,7 @@ impl<'a> World<'a> {
     fn propose(&mut self, command: u64) {
         let (id, (version, data)) = (self.any_node(), self.waiting[&command].clone());
         let Some((process, node)) = self.nodes.get(&id).cloned() else { return };
-        let call = async move { node.propose_encoded(Some(&command.to_string()), version, data.0).await };
+        let call = async move { node.propose_encoded(Some(&command.to_string()), version, data.0.into()).await };
         self.attempts.push((command, process.spawn(call)));
     }
 

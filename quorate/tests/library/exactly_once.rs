@@ -117,7 +117,34 @@ async fn a_proposal_gets_its_reply_although_a_snapshot_replaces_its_entry(engine
     assert_eq!(nodes[deaf].propose(Increment).await, Ok(5));
 }
 
+async fn concurrent_commands_each_get_their_own_reply(engine: EngineFactory) {
+    let cluster = patient_cluster(engine).await;
+    cluster.node(1).propose(Increment).await.unwrap();
+    let calls = (0..3000).map(|number| cluster.node(1 + number % 3).propose(Increment));
+    let mut counts = futures_util::future::try_join_all(calls).await.unwrap();
+    counts.sort_unstable();
+    assert!(counts.into_iter().eq(2..3002));
+}
+
+#[test]
+fn concurrent_commands_share_entries_and_a_lone_command_does_not_wait() {
+    for engine in [quorate::RAFT, quorate::MULTI_PAXOS, quorate::QUEPAXA] {
+        runtime::simulation::run(1, async {
+            let cluster = patient_cluster(engine).await;
+            let node = cluster.node(cluster.leader().await);
+            let (began, before) = (runtime::time::Instant::now(), node.status().engine.last_index);
+            for count in 1..=5 {
+                assert_eq!(node.propose(Increment).await, Ok(count));
+            }
+            assert!(began.elapsed() < replica::throttle::WAIT_MAX);
+            futures_util::future::try_join_all((0..1000).map(|_| node.propose(Increment))).await.unwrap();
+            assert!(node.status().applied_index.0 - before.0 < 100);
+        });
+    }
+}
+
 with_each_engine!(
+    concurrent_commands_each_get_their_own_reply,
     every_proposal_succeeds_once_through_partitions_and_switches,
     a_key_gets_the_first_reply_at_any_node_also_after_restarts,
     a_proposal_gets_its_reply_although_a_snapshot_replaces_its_entry,

@@ -47,13 +47,15 @@ async fn a_task_runs_at_the_leader_alone_and_begins_with_a_current_state(engine:
     let (first, leader) = (running()[0].0, cluster.leader().await);
 
     // The successor is elected while it has a second of commands to apply.
-    let mut proposals = JoinSet::new();
-    for _ in 0..150 {
-        let node = cluster.node(leader).clone();
+    let (mut proposals, committed) = (JoinSet::new(), || cluster.node(leader).status().engine.commit_index);
+    for number in 0..150 {
+        let (node, before) = (cluster.node(leader).clone(), committed());
         proposals.spawn(async move { node.propose(IncrementSlowly).await });
+        // The first hundred commands get entries of their own, so that the commit index counts them.
+        while number < 100 && committed() == before {
+            tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+        }
     }
-    let before = cluster.node(leader).status().engine.commit_index.0;
-    until(|| cluster.node(leader).status().engine.commit_index.0 >= before + 100).await;
     cluster.node(leader).transfer_before_shutdown().await;
     until(|| running().len() == 1 && running()[0].0 > first).await;
     assert!(running()[0].1 >= 90, "{:?}", running());

@@ -15,7 +15,7 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A set of words. Adding a word twice changes nothing, so a command with an unknown outcome can be repeated.
 #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
-pub(crate) struct Words(BTreeSet<String>);
+pub(crate) struct Words(pub(crate) BTreeSet<String>);
 
 impl InMemoryStateMachine for Words {
     type Command = String;

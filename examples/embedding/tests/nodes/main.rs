@@ -26,6 +26,7 @@ macro_rules! with_each_engine {
     )*};
 }
 
+mod backups;
 mod cluster;
 #[path = "../common/mod.rs"]
 mod common;

@@ -42,8 +42,8 @@ fn a_command_sees_the_stored_records_and_the_changes_of_its_batch() {
             model.remove(key.as_bytes());
             model.extend(value.map(|value| (key.clone().into_bytes(), value)));
             let listed = model.range(key.into_bytes()..).filter(|(key, _)| key.starts_with(b"1")).take(3);
-            let expected = encoding::encode(&Vec::from_iter(listed)).unwrap();
-            assert_eq!(codec::decode(&reply), Ok(Outcome::Executed(Some(expected.into()))));
+            let expected = rmp_serde::to_vec_named(&Vec::from_iter(listed)).unwrap();
+            assert_eq!(Outcome::decode(reply), Outcome::Executed(Some(expected.into())));
         }
     }
 }
@@ -69,7 +69,7 @@ fn the_hash_depends_only_on_the_records_and_survives_a_power_failure_with_them()
     assert_eq!(restarted.adapter.applied().unwrap(), persisted);
     assert_eq!(restarted.run(("0".into(), None)), [(b"1a".to_vec(), 1), (b"1b".to_vec(), 0)]);
     let error = try_open(Register::<1>::default(), &tables[0]).err().unwrap();
-    assert!(matches!(error, MachineError::OtherKind { is_on_disk: true }), "{error}");
+    assert!(matches!(error, MachineError::OtherKind { kind: "on disk" }), "{error}");
 }
 
 /// Stores each command under the key "k", with a type that depends on the version.
@@ -83,7 +83,7 @@ impl<const V: u32> OnDiskStateMachine for Typed<V> {
     const VERSION: u32 = V;
 
     fn apply(&self, number: u64, _: Context, records: &mut Records) -> Result<(), StoreError> {
-        if V == 1 { records.put("k", &number) } else { records.put("k", &(number, "new field")) }
+        if V == 1 { records.put("k", &number) } else { records.put("k", &(number, "new field".to_owned())) }
     }
 }
 

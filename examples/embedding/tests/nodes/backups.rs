@@ -1,0 +1,71 @@
+//! A cluster that does not begin with a blank state: from a backup, or from an initial state of the program.
+
+use quorate::engine::EngineFactory;
+use quorate::{Context, Machine, Node, OnDisk, OnDiskStateMachine, QUEPAXA, Records, StartError, StoreError};
+
+use crate::cluster::{Cluster, Words, add, retry, words};
+
+async fn start<M: Machine>(cluster: &Cluster, id: u64, machine: M) -> Node<M> {
+    cluster.builder(id).peers(cluster.founders.clone()).start(cluster.directory(id), machine).await.unwrap()
+}
+
+async fn a_node_that_joins_gets_the_initial_state_of_the_founders(engine: EngineFactory) {
+    let cluster = Cluster::new(engine, 1);
+    let founder = start(&cluster, 1, Words(["a".to_owned()].into())).await;
+    add(&founder, "b").await;
+    let joined = cluster.join(cluster.builder(2), 2, &founder).await.unwrap();
+    assert_eq!(words(&joined).await, "a b");
+    tokio::try_join!(founder.shutdown(), joined.shutdown()).unwrap();
+}
+
+#[derive(Clone)]
+struct WordsOnDisk;
+
+impl OnDiskStateMachine for WordsOnDisk {
+    type Command = String;
+    type Reply = ();
+
+    fn apply(&self, word: String, _: Context, records: &mut Records) -> Result<(), StoreError> {
+        records.put(&word, &word)
+    }
+}
+
+async fn back_up_and_restore<M: Machine<Input = String>>(
+    engine: EngineFactory,
+    machine: M,
+    text: fn(&M::State) -> String,
+) {
+    let (old, new) = (Cluster::new(QUEPAXA, 1), Cluster::new(engine, 2));
+    let (node, file) = (start(&old, 1, machine.clone()).await, old.directory(0));
+    assert!(matches!(new.builder(1).restore(&file, new.directory(1)).await, Err(StartError::NoBackup { .. })));
+    retry(async || node.propose_with_key("k", "a".into()).await).await;
+    node.backup(file.join("in a missing folder")).await.unwrap_err();
+    node.backup(&file).await.unwrap();
+    retry(async || node.propose("too-late".into()).await).await;
+    node.shutdown().await.unwrap();
+
+    new.builder(1).restore(&file, old.directory(1)).await.unwrap_err();
+    for id in 1..=2 {
+        new.builder(id).restore(&file, new.directory(id)).await.unwrap();
+    }
+    let (one, two) = tokio::join!(start(&new, 1, machine.clone()), start(&new, 2, machine));
+    for (key, word) in [("k", "repeated"), ("l", "b")] {
+        retry(async || one.propose_with_key(key, word.into()).await).await;
+    }
+    assert_eq!(retry(async || two.read(text).await).await, "a b");
+    tokio::try_join!(one.shutdown(), two.shutdown()).unwrap();
+}
+
+async fn a_backup_begins_a_new_cluster_with_the_state_and_the_keys(engine: EngineFactory) {
+    let listed =
+        |records: &Records| Words(records.list("", "", 9).unwrap().into_iter().map(|it| it.1).collect()).text();
+    tokio::join!(
+        back_up_and_restore(engine, Words::default(), Words::text),
+        back_up_and_restore(engine, OnDisk(WordsOnDisk), listed)
+    );
+}
+
+with_each_engine!(
+    a_node_that_joins_gets_the_initial_state_of_the_founders,
+    a_backup_begins_a_new_cluster_with_the_state_and_the_keys
+);

@@ -1,0 +1,101 @@
+//! Executes the commands of an entry, each at most once.
+
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use consensus_api::{Data, Entry, EntryAction, LogIndex, Payload, codec};
+use replica::catch_panic;
+
+use super::Adapter;
+use crate::machine::Context;
+use crate::machine::batch::{self, CommandBatch};
+use crate::machine::envelope::{Envelope, Outcome};
+use crate::machine::error::MachineError;
+use crate::machine::format::Format;
+
+/// Returns the entry's envelope, if it has a valid one.
+pub(super) fn envelope_of(entry: &Entry) -> Option<Envelope> {
+    let (Payload::Command { data, .. } | Payload::Hedged { data, .. }) = &entry.payload else { return None };
+    codec::decode_shared::<Envelope>(&data.0).ok().filter(|it| it.number > 0 && it.number >= it.acked_below)
+}
+
+/// Copies a reply, so that it has no spare capacity, which the limit on kept replies would not count.
+fn compact(reply: Option<Vec<u8>>) -> Option<Data> {
+    reply.map(|reply| Data(Bytes::copy_from_slice(&reply)))
+}
+
+impl Adapter {
+    /// Decodes all commands of an entry. After an error, the node must halt before the entry.
+    pub(super) fn prepare(&mut self, index: LogIndex, batch: &CommandBatch<'_>) -> Result<(), MachineError> {
+        for (position, command) in batch.commands.iter().enumerate() {
+            self.check_version(index, command.version)?;
+            let prepared = self.executor.prepare(position, command.encoded);
+            prepared.map_err(|source| MachineError::UnknownCommand { index, source })?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn apply_entry(
+        &mut self,
+        entry: &Entry,
+        commands: Option<(&Envelope, CommandBatch<'_>)>,
+    ) -> Result<Bytes, MachineError> {
+        let before = self.applied.log_time;
+        let reply = match (self.applied.advance(entry), commands) {
+            (EntryAction::Reply(reply), _) => reply,
+            (EntryAction::Execute(_), None) => Outcome::Invalid.encode(),
+            (EntryAction::Execute(_), Some((envelope, batch))) => {
+                let execute = |it: &mut Adapter| match Format::unpack(envelope.version) {
+                    (Format::First, version) => it.execute(0, version, Format::First),
+                    (Format::Second, _) => it.execute_batch(envelope, &batch).map(Some),
+                };
+                self.once(envelope, execute)?.encode()
+            }
+        };
+        self.on_log_time(before).map(|()| reply)
+    }
+
+    /// Calls `execute` and keeps its reply, unless the envelope's session refuses it.
+    fn once(
+        &mut self,
+        envelope: &Envelope,
+        execute: impl FnOnce(&mut Adapter) -> Result<Option<Vec<u8>>, MachineError>,
+    ) -> Result<Outcome, MachineError> {
+        if let Some(outcome) = self.sessions.refuse(envelope, self.applied.log_time) {
+            return Ok(outcome);
+        }
+        let reply = compact(execute(self)?);
+        self.sessions.record(envelope, &reply, self.applied.log_time);
+        Ok(Outcome::Executed(reply))
+    }
+
+    fn execute_batch(&mut self, envelope: &Envelope, batch: &CommandBatch<'_>) -> Result<Vec<u8>, MachineError> {
+        self.progress.version.store(Format::Second.pack(self.progress.version()), Ordering::Release);
+        let mut outcomes = Vec::new();
+        for (position, command) in batch.commands.iter().enumerate() {
+            self.index_offset += u64::from(position > 0);
+            let execute = |it: &mut Adapter| it.execute(position, command.version, Format::Second);
+            if command.key.is_empty() {
+                batch::put_executed(&mut outcomes, execute(self)?.as_deref());
+            } else {
+                let own = Envelope::with_key(command.key, batch.key_ttl_ms, envelope.created, 0, Data::default());
+                self.once(&own, execute)?.put(&mut outcomes);
+            }
+        }
+        Ok(outcomes)
+    }
+
+    /// Executes a prepared command. Returns its reply, unless that cannot be encoded.
+    fn execute(&mut self, position: usize, required: u32, format: Format) -> Result<Option<Vec<u8>>, MachineError> {
+        let (index, version) = (self.applied.position.index, self.progress.version().max(required));
+        let context = Context::new(LogIndex(index.0 + self.index_offset), self.applied.log_time, version);
+        let executed = catch_panic(|| self.executor.execute(position, context, format));
+        let reply = executed.map_err(|message| MachineError::Panicked { index, message })??;
+        if version > self.progress.version() {
+            self.progress.version.store(self.progress.format().pack(version), Ordering::Release);
+        }
+        self.state_hash.on_command(index);
+        let reply = reply.inspect_err(|error| tracing::error!(index = index.0, %error, "reply not encoded"));
+        Ok(reply.ok().filter(|reply| reply.len() <= codec::VALUE_BYTES_MAX))
+    }
+}

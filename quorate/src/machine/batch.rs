@@ -1,0 +1,144 @@
+//! Commands that share an entry, and their outcomes.
+//!
+//! In the second [format](super::format), the command of an [`Envelope`] is a batch. The batch has one number in its
+//! node's session, which keeps all outcomes as one reply. A command with an idempotency key also has a session of its own.
+//!
+//! ```text
+//!   batch      the keys' time to live u64 · for each command: version u32 · key · command
+//!   outcomes   for each command: kind u8 · reply              numbers are little endian, and bytes follow their length u32
+//! ```
+//!
+//! The [codec](consensus_api::codec) would copy each command, and would limit the size of all replies together.
+
+use bytes::{Buf, BufMut, Bytes};
+use consensus_api::Data;
+
+use super::envelope::{Envelope, Outcome, SessionId};
+use super::format::Format;
+
+/// The bytes that a command adds to a batch, beyond its key and its encoding.
+const COMMAND_HEADER_BYTES: usize = 12;
+
+/// One command of an entry.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BatchedCommand<'a> {
+    pub(crate) version: u32,
+    /// The idempotency key, which is empty if there is none.
+    pub(crate) key: &'a str,
+    pub(crate) encoded: &'a [u8],
+}
+
+impl BatchedCommand<'_> {
+    pub(crate) fn size_bytes(&self) -> usize {
+        COMMAND_HEADER_BYTES + self.key.len() + self.encoded.len()
+    }
+}
+
+/// The commands of an entry.
+pub(crate) struct CommandBatch<'a> {
+    pub(crate) key_ttl_ms: u64,
+    pub(crate) commands: Vec<BatchedCommand<'a>>,
+}
+
+fn put_bytes(to: &mut Vec<u8>, bytes: &[u8]) {
+    // Anything longer exceeds the codec's limit on the entry.
+    to.put_u32_le(bytes.len().try_into().unwrap_or(u32::MAX));
+    to.put_slice(bytes);
+}
+
+fn get_bytes<'a>(from: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = from.try_get_u32_le().ok()?;
+    from.split_off(..length as usize)
+}
+
+impl CommandBatch<'_> {
+    pub(crate) fn encode(&self) -> Data {
+        let mut bytes =
+            Vec::with_capacity(size_of::<u64>() + self.commands.iter().map(BatchedCommand::size_bytes).sum::<usize>());
+        bytes.put_u64_le(self.key_ttl_ms);
+        for command in &self.commands {
+            bytes.put_u32_le(command.version);
+            put_bytes(&mut bytes, command.key.as_bytes());
+            put_bytes(&mut bytes, command.encoded);
+        }
+        bytes.into()
+    }
+
+    /// Returns the commands of an envelope in either format, or `None` if it is invalid.
+    pub(crate) fn of(envelope: &Envelope) -> Option<CommandBatch<'_>> {
+        let mut rest = &envelope.command.0[..];
+        if let (Format::First, version) = Format::unpack(envelope.version) {
+            return Some(CommandBatch {
+                key_ttl_ms: 0,
+                commands: vec![BatchedCommand { version, key: "", encoded: rest }],
+            });
+        }
+        let (key_ttl_ms, mut commands) = (rest.try_get_u64_le().ok()?, Vec::new());
+        while !rest.is_empty() {
+            let (version, key) = (rest.try_get_u32_le().ok()?, str::from_utf8(get_bytes(&mut rest)?).ok()?);
+            commands.push(BatchedCommand { version, key, encoded: get_bytes(&mut rest)? });
+        }
+        matches!(envelope.session, SessionId::Process(_)).then_some(CommandBatch { key_ttl_ms, commands })
+    }
+}
+
+const EXECUTED: u8 = 0;
+const REPEATED: u8 = 1;
+const EXPIRED: u8 = 2;
+const FULL: u8 = 3;
+const INVALID: u8 = 4;
+
+/// Appends the outcome of a command that was just executed. No encoded reply is empty, so that stands for a lost reply.
+pub(super) fn put_executed(to: &mut Vec<u8>, reply: Option<&[u8]>) {
+    to.push(EXECUTED);
+    put_bytes(to, reply.unwrap_or_default());
+}
+
+impl Outcome {
+    fn parts(&self) -> (u8, &[u8]) {
+        let (kind, reply) = match self {
+            Outcome::Executed(reply) => (EXECUTED, reply),
+            Outcome::Repeated(reply) => (REPEATED, reply),
+            Outcome::Expired => (EXPIRED, &None),
+            Outcome::Full => (FULL, &None),
+            Outcome::Invalid => (INVALID, &None),
+        };
+        (kind, reply.as_ref().map_or(&[], |reply| &reply.0))
+    }
+
+    fn from_parts(kind: u8, reply: Bytes) -> Outcome {
+        let reply = (!reply.is_empty()).then_some(Data(reply));
+        match kind {
+            EXECUTED => Outcome::Executed(reply),
+            REPEATED => Outcome::Repeated(reply),
+            EXPIRED => Outcome::Expired,
+            FULL => Outcome::Full,
+            _ => Outcome::Invalid,
+        }
+    }
+
+    /// Encodes the reply to a whole entry, which never leaves the node.
+    pub(super) fn encode(&self) -> Bytes {
+        let (kind, reply) = self.parts();
+        [&[kind], reply].concat().into()
+    }
+
+    pub(crate) fn decode(mut bytes: Bytes) -> Outcome {
+        Outcome::from_parts(bytes.try_get_u8().unwrap_or(INVALID), bytes)
+    }
+
+    /// Appends the outcome of one command of a batch.
+    pub(super) fn put(&self, to: &mut Vec<u8>) {
+        let (kind, reply) = self.parts();
+        to.push(kind);
+        put_bytes(to, reply);
+    }
+
+    /// Returns the outcomes in the reply to a batch.
+    pub(crate) fn all_in(reply: &Bytes) -> impl Iterator<Item = Outcome> {
+        let mut rest = &reply[..];
+        std::iter::from_fn(move || {
+            Some(Outcome::from_parts(rest.try_get_u8().ok()?, reply.slice_ref(get_bytes(&mut rest)?)))
+        })
+    }
+}

@@ -1,0 +1,63 @@
+//! Commands that share an entry behave like commands with entries of their own.
+
+use super::*;
+
+/// Returns a batch of keys and commands, with this number in a node's session.
+pub(super) fn batch<C: Serialize + DeserializeOwned>(number: u64, commands: &[(&str, C)]) -> Envelope {
+    let encoded = Vec::from_iter(commands.iter().map(|(_, it)| encoding::encode(it, Format::Second).unwrap()));
+    let commands = commands.iter().zip(&encoded).map(|((key, _), encoded)| BatchedCommand { version: 1, key, encoded });
+    let command = CommandBatch { key_ttl_ms: 0, commands: commands.collect() }.encode();
+    Envelope { version: Format::Second.pack(0), session: SessionId::Process(7), number, command, ..keyed("", &()) }
+}
+
+fn replies<const N: usize>(node: &mut Node, number: u64, commands: [(&str, &str); N]) -> Vec<String> {
+    let bytes = |outcome| match outcome {
+        Outcome::Executed(Some(reply)) | Outcome::Repeated(Some(reply)) => reply.0,
+        other => panic!("{other:?}"),
+    };
+    let all = bytes(node.submit(&batch(number, &commands.map(|(key, text)| (key, text.to_owned())))));
+    Outcome::all_in(&all).map(|outcome| encoding::decode(&bytes(outcome)).unwrap()).collect()
+}
+
+#[test]
+fn a_key_counts_once_within_a_batch_across_batches_and_across_formats() {
+    let mut node = open(&Arc::default());
+    node.submit(&keyed("old", &"a"));
+    for _ in 0..2 {
+        assert_eq!(replies(&mut node, 1, [("k", "b"), ("", "c"), ("k", "x"), ("old", "x")]), ["a", "b", "a", ""]);
+    }
+    assert_eq!(replies(&mut node, 2, [("k", "x"), ("", "d")]), ["a", "c"]);
+}
+
+#[test]
+fn each_command_has_its_own_index_also_after_a_restart() {
+    let tables = Arc::default();
+    let mut node = open(&tables);
+    assert_eq!(replies(&mut node, 1, [("", "context"); 3]), ["1 1 1", "2 1 1", "3 1 1"]);
+    node.adapter.flush().unwrap();
+    assert_eq!(open(&tables).set("context"), "4 1 1");
+}
+
+#[test]
+fn a_node_halts_before_the_whole_batch_if_it_cannot_decode_one_command() {
+    let mut node = open(&Arc::default());
+    let error = node.try_apply(payload(&batch(1, &[("", Some("a".to_owned())), ("", None)]))).unwrap_err();
+    assert!(matches!(error, MachineError::UnknownCommand { .. }), "{error}");
+    assert_eq!(node.text().unwrap(), "");
+}
+
+#[test]
+fn the_tables_keep_the_first_format_until_the_first_batch() {
+    let tables = Arc::default();
+    let mut node = open(&tables);
+    let stored_version = |node: &mut Node| {
+        node.adapter.flush().unwrap();
+        tables::Header::read(&*tables).unwrap().unwrap().version
+    };
+    node.set("a");
+    assert_eq!(stored_version(&mut node), 1);
+    replies(&mut node, 1, [("", "b")]);
+    node.set("c");
+    assert!(stored_version(&mut node) > Format::VERSION_MAX);
+    assert_eq!(open(&tables).adapter.progress().format(), Format::Second);
+}
