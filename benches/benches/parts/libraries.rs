@@ -9,9 +9,9 @@
 //!   OmniPaxos. The messages of `raft` and `paxos` have at most 1 MiB.
 //! - **Log.** Engines pass writes to the bench and cache recent entries. The libraries append to a vector.
 //! - **Committed entries.** The bench polls OmniPaxos for them. The other subjects return them.
-//! - **Runtime.** openraft consists of tokio tasks, whose cost is included; compare it with the bench `replica` as well.
-//!   It does not run in the bench `election`, because it needs timeouts to replace a leader.
 //! - **Election.** raft-rs and `raft` campaign without pre-vote. The engines' limit of 4,096 open entries is raised.
+//!
+//! openraft has no bare engine, so it runs only in the bench [`node`](crate::node).
 
 mod omnipaxos;
 mod openraft;

@@ -14,6 +14,8 @@ mod encodable;
 mod engine;
 mod entries;
 mod libraries;
+mod node;
+
 mod recovery;
 mod replica;
 mod replicas;
@@ -46,7 +48,7 @@ fn main() -> ExitCode {
 fn run() -> Result<(), BoxError> {
     benches::require_release_build()?;
     let subjects = subjects::all();
-    let names: Vec<&str> = subjects.iter().map(|subject| subject.name.as_str()).collect();
+    let names: Vec<&str> = subjects.iter().map(|subject| subject.name.as_str()).chain([node::OPENRAFT]).collect();
     let baseline = env::var("BASELINE").unwrap_or_else(|_| names[0].to_owned());
     if !names.contains(&baseline.as_str()) {
         return Err(
@@ -62,6 +64,8 @@ fn run() -> Result<(), BoxError> {
     storage::run(&mut criterion(20, 300, 2_000));
     transport::run(&mut criterion(20, 300, 2_000));
     apply::run(&mut criterion(20, 300, 1_000));
+    node::run(&mut criterion(10, 300, 1_000));
+
     replica::run(&mut criterion(15, 500, 3_000), &subjects);
     Criterion::default().output_directory(&output_directory()).configure_from_args().final_summary();
 

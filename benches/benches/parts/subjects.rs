@@ -14,6 +14,5 @@ pub(crate) fn all() -> Vec<Subject> {
         Subject::engine::<engine_omnipaxos::OmniPaxos>().with_open_entries_max(1_000),
         Subject::library::<libraries::RaftRs>("raft-rs-lib").with_elections::<libraries::RaftRs>(),
         Subject::library::<libraries::OmniPaxos>("omnipaxos-lib").with_elections::<libraries::OmniPaxos>(),
-        Subject::library::<libraries::OpenRaft>("openraft-lib"),
     ]
 }

@@ -20,7 +20,6 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
-use openraft::impls::ProgressResponder;
 use openraft::network::RPCOption;
 use openraft::raft::{AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse};
 use openraft::storage::{EntryResponder, IOFlushed, RaftLogStorage, RaftStateMachine};
@@ -31,8 +30,7 @@ use openraft::{
 };
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
-
-use crate::replicas::Replicas;
+use tokio::task::JoinSet;
 
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
@@ -60,11 +58,10 @@ pub(crate) struct OpenRaft {
     runtime: Runtime,
     peers: Peers,
     applied_bytes: Vec<Arc<AtomicU64>>,
-    proposed_bytes: u64,
 }
 
-impl Replicas for OpenRaft {
-    fn elected(voters: u64) -> OpenRaft {
+impl OpenRaft {
+    pub(crate) fn elected(voters: u64) -> OpenRaft {
         let runtime = Builder::new_current_thread().enable_time().build().unwrap();
         let applied_bytes: Vec<Arc<AtomicU64>> = (0..voters).map(|_| Arc::default()).collect();
         let peers = Peers::default();
@@ -81,33 +78,25 @@ impl Replicas for OpenRaft {
             // The membership has index 0, and the leader's no-op has index 1.
             first.wait(Some(WAIT_MAX)).applied_index_at_least(Some(1), "the first node leads").await.unwrap();
         });
-        OpenRaft { runtime, peers, applied_bytes, proposed_bytes: 0 }
+        OpenRaft { runtime, peers, applied_bytes }
     }
 
-    fn commit(&mut self, count: u64, data: &[u8]) {
-        self.proposed_bytes += count * data.len() as u64;
-        let (leader, wanted) = (&self.peers.get().unwrap()[0], self.proposed_bytes);
+    /// Makes `count` writes at the leader from each of `proposers` tasks, and waits until all nodes have applied them.
+    pub(crate) fn write(&self, proposers: u64, count: u64) {
+        let wanted = self.applied_bytes[0].load(Ordering::Relaxed) + proposers * count * size_of::<u64>() as u64;
+        let propose = |leader: Raft<Types, Machine>| async move {
+            for number in 0..count {
+                leader.client_write(Command(Bytes::copy_from_slice(&number.to_le_bytes()))).await.unwrap();
+            }
+        };
         self.runtime.block_on(async {
-            let mut replies = Vec::new();
-            for _ in 0..count {
-                let (responder, reply) = ProgressResponder::complete_only();
-                leader.client_write_ff(Command(Bytes::copy_from_slice(data)), Some(responder)).await.unwrap();
-                replies.push(reply);
-            }
-            for reply in replies {
-                reply.await.unwrap().unwrap();
-            }
-            // Only the leader has applied the commands so far.
+            JoinSet::from_iter((0..proposers).map(|_| propose(self.peers.get().unwrap()[0].clone()))).join_all().await;
             let since = Instant::now();
             while self.applied_bytes.iter().any(|bytes| bytes.load(Ordering::Relaxed) < wanted) {
                 assert!(since.elapsed() < WAIT_MAX, "a follower does not apply the commands");
                 tokio::task::yield_now().await;
             }
         });
-    }
-
-    fn applied_bytes(&self) -> Vec<u64> {
-        self.applied_bytes.iter().map(|bytes| bytes.load(Ordering::Relaxed)).collect()
     }
 }
 
