@@ -125,6 +125,13 @@ async fn live_through_everything([first, second, third]: [&'static str; 3]) {
     }
     restored.add(1, 150).await;
     restored.check().await;
+    std::fs::create_dir(restored.root.path().join("2/database/notes.copy")).unwrap();
+    restored.add(2, 1).await;
+    for (line, error) in [("backup file", "cannot copy the database"), ("backup 2/database/notes.db", "data directory")]
+    {
+        restored.send(2, line).await;
+        assert!(restored.receive(2).await.contains(error));
+    }
     assert_eq!(restored.request(2, "select max(size) from notes").await, "3");
 
     // The shutdown removes the copy in the tables, from which the node would otherwise restore its database.

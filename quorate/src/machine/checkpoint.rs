@@ -10,6 +10,7 @@ use super::MachineError;
 use super::database::WriteSnapshot;
 use super::executor::StateCopy;
 use super::format::Format;
+use super::full_snapshots::Demand;
 use super::tables::{self, Header, SavedBy, Stream};
 
 /// Everything that the tables need to hold the state as of one index.
@@ -25,7 +26,7 @@ pub(super) enum Content {
     Nothing,
     /// A state in memory, with the version and the shape that it has in this build.
     State(Box<dyn StateCopy>, (u32, u64)),
-    Database(WriteSnapshot),
+    Database(WriteSnapshot, Arc<Demand>),
 }
 
 impl Checkpoint {
@@ -34,7 +35,15 @@ impl Checkpoint {
         let previous = Header::read(tables)?.map(|header| header.stream).unwrap_or_default();
         header.stream = match content {
             Content::Nothing => Stream::default(),
-            Content::Database(write) => tables::write_stream(tables, previous, &mut batch, write)?,
+            Content::Database(write, demand) => match tables::write_stream(tables, previous, &mut batch, write) {
+                // The database is intact, and a join that asks all members for a copy must not stop them.
+                Err(MachineError::Save(error)) => {
+                    demand.on_failure(&error.to_string());
+                    tables::write_stream(tables, previous, &mut batch, |_| Ok(()))?.delete(&mut batch);
+                    Stream::default()
+                }
+                written => written?,
+            },
             Content::State(state, (version, shape)) => {
                 let fingerprint = state.fingerprint().map_err(MachineError::Save)?;
                 let (stream, exact_hash) =

@@ -13,7 +13,7 @@ pub type Metadata = Vec<(Vec<u8>, Vec<u8>)>;
 /// A transactional database that holds a program's state, and the library's *metadata*: the applied index, and the
 /// sessions that execute each command once.
 ///
-/// Every method may block, and every error stops the node.
+/// Every method may block, and every error stops the node, except that of a snapshot.
 pub trait Database: Send + 'static {
     /// Sets these keys of the metadata, or deletes those with `None`. Commits that atomically with all commands since
     /// the last call. A crash may lose the latest commits, but no part of one.

@@ -104,7 +104,12 @@ impl RoundTrip {
         Ok(RoundTrip { hash: exact_hash(value)?, check: |hash, from| compare(hash, read::<T>(from)) })
     }
 
-    pub(crate) fn check(&self, from: &mut dyn Read) -> Result<(), BoxError> {
+    /// Keeps only the hash.
+    pub(super) fn unchecked(self) -> RoundTrip {
+        RoundTrip { check: |_, _| Ok(()), ..self }
+    }
+
+    pub(super) fn check(&self, from: &mut dyn Read) -> Result<(), BoxError> {
         (self.check)(self.hash, from)
     }
 }

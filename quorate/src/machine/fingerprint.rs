@@ -25,9 +25,10 @@ pub(crate) fn fingerprint<T: Serialize + ?Sized>(value: &T) -> Result<u64, BoxEr
     Ok(value.serialize(Hasher::<false>)?)
 }
 
-/// Returns a hash that shows whether a value was decoded unchanged. It is never stored.
+/// Returns a hash that shows whether a value was decoded unchanged.
 ///
-/// It counts each `Some`, and uses the readable form of a type, which has a `SocketAddr`'s scope. It ignores the order
+/// It counts each `Some` and the type of each number, by which the variants of an `untagged` enum may differ.
+/// It uses the readable form of a type, which has a `SocketAddr`'s scope. It ignores the order
 /// of all sequences: no encoding changes that, but a set behind `serialize_with` looks like a sequence.
 pub(super) fn exact_hash<T: Serialize + ?Sized>(value: &T) -> Result<u64, BoxError> {
     Ok(value.serialize(Hasher::<true>)?)
@@ -102,7 +103,7 @@ macro_rules! integers {
     ($($method:ident $type:ty),*) => {$(
         #[inline]
         fn $method(self, value: $type) -> Hash {
-            self.serialize_i128(value.into())
+            self.serialize_i128(value.into()).map(|hash| if EXACT { pair(hash, <$type>::MAX as u64) } else { hash })
         }
     )*};
 }
@@ -159,7 +160,7 @@ impl<const EXACT: bool> Serializer for Hasher<EXACT> {
     }
 
     fn serialize_f32(self, value: f32) -> Hash {
-        self.serialize_f64(value.into())
+        self.serialize_f64(value.into()).map(|hash| if EXACT { pair(5, hash) } else { hash })
     }
 
     fn serialize_f64(self, value: f64) -> Hash {

@@ -19,6 +19,9 @@ use super::tables::Header;
 /// the last request, since the peer may be gone.
 const DEMAND_LIFETIME: Duration = Duration::from_secs(10);
 
+/// A failed copy is not repeated for this long.
+const FAILURE_PAUSE: Duration = Duration::from_secs(5);
+
 /// Whether the next snapshot must be full.
 #[derive(Debug, Default)]
 pub(crate) struct Demand(Mutex<State>);
@@ -28,11 +31,19 @@ struct State {
     requested_at: Option<Instant>,
     /// Whether a checkpoint is copying the database.
     is_copying: bool,
+    failure: Option<(Instant, String)>,
     /// The newest snapshot that is known to be full.
     full: Option<SnapshotId>,
 }
 
 impl Demand {
+    pub(super) fn on_failure(&self, error: &str) {
+        tracing::error!(error, "the program's database was not copied");
+        let state = &mut *self.0.lock();
+        (state.requested_at, state.failure) =
+            (None, Some((Instant::now(), format!("cannot copy the database: {error}"))));
+    }
+
     /// Returns whether the snapshot that begins now must be full.
     pub(super) fn begin_snapshot(&self) -> bool {
         let state = &mut *self.0.lock();
@@ -54,6 +65,11 @@ impl SnapshotStore for FullSnapshots {
         let Some(demand) = &self.demand else { return self.store.offer(at_least) };
         let (mut kept, state) = (self.list()?, &mut *demand.0.lock());
         kept.retain(|snapshot| Some(snapshot.id) == state.full && snapshot.position.index >= at_least);
+        if let Some((_, error)) =
+            state.failure.as_ref().filter(|(at, _)| kept.is_empty() && at.elapsed() < FAILURE_PAUSE)
+        {
+            return Err(StoreError::recoverable(error.clone()));
+        }
         state.requested_at = kept.is_empty().then(Instant::now);
         let must_wait = kept.is_empty() && state.is_copying;
         Ok((!must_wait).then_some(kept))

@@ -132,7 +132,7 @@ struct Cloned<M>(M);
 impl<M: InMemoryStateMachine> StateCopy for Cloned<M> {
     fn save(&self, format: Format, to: &mut dyn Write) -> Result<Option<RoundTrip>, BoxError> {
         self.0.save_as(format, to)?;
-        if M::CHECKS_SNAPSHOTS { self.0.round_trip() } else { Ok(None) }
+        Ok(self.0.round_trip()?.map(|it| if M::CHECKS_SNAPSHOTS { it } else { it.unchecked() }))
     }
 
     fn fingerprint(&self) -> Result<u64, BoxError> {

@@ -2,7 +2,7 @@
 //!
 //! A field that a new build adds to the items of an empty map changes no stored state, but each later state. So the
 //! type is decoded again and again from a probe, which leads into another field or variant each time, and then fails.
-//! Serde names no fields behind `tag`, `untagged` and `flatten`.
+//! Serde names no fields behind `tag`, `untagged` and `flatten`. The probe passes only simple items of a tuple.
 
 use std::any::type_name;
 use std::collections::{BTreeMap, BTreeSet};

@@ -59,7 +59,12 @@ impl Shared {
     fn write_backup(&self, index: LogIndex, path: &Path) -> Result<bool, BoxError> {
         let path = std::path::absolute(path)?;
         let folder = path.parent().unwrap_or(&path);
-        let mut file = NamedTempFile::new_in(folder)?;
+        if let Some(directory) = &self.directory
+            && folder.canonicalize()?.starts_with(directory.canonicalize()?)
+        {
+            return Err("it would be within the node's data directory".into());
+        }
+        let mut file = NamedTempFile::with_prefix_in("partial-backup-", folder)?;
         let snapshots = self.snapshots.upgrade().ok_or("the node has stopped")?;
         let Some(snapshot) = snapshots.offer(index)?.into_iter().flatten().find(|it| it.position.index >= index) else {
             return Ok(false);

@@ -2,6 +2,7 @@
 
 use std::io::Write;
 use std::net::{SocketAddr, UdpSocket};
+use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -52,6 +53,7 @@ pub(super) struct Shared {
     pub(super) tables: Weak<dyn Tables>,
     pub(super) snapshots: Weak<FullSnapshots>,
     pub(super) export: Export,
+    pub(super) directory: Option<PathBuf>,
     pub(super) store_counts: Box<dyn Fn() -> StoreCounts + Send + Sync>,
     pub(super) outcome: Outcome,
     /// Whether this run of the node was seen to be a member.

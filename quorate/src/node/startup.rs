@@ -261,6 +261,7 @@ impl<S: SupervisedStore> Ready<S> {
             was_member: replica.status().engine.membership.contains(settings.node).into(),
             cluster: ident.initial,
             link: link.observer(),
+            directory: store.directory().map(Into::into),
             snapshots: Arc::downgrade(&full),
             export: Box::new(move |id, to| exporting.upgrade().ok_or_else(closed)?.export(id, to)),
             store_counts: Box::new(move || open_store.upgrade().map(|store| store.counts()).unwrap_or_default()),

@@ -42,11 +42,10 @@ impl Adapter {
 
     /// Fails if a build of the same version has saved another type or state than this build has restored.
     fn check_unchanged(&self, saved: SavedBy) -> Result<(), MachineError> {
-        // The fingerprint may only depend on the order of a set, which does no harm to a single node.
+        // The fingerprint may only depend on the order of a set, which does no harm to a single node. A format of the
+        // program has no exact hash, and passes.
         let exact_hash = || Some(self.executor.copy()?.save(Format::Second, &mut std::io::sink()).ok()??.hash);
-        let is_same = || {
-            saved.fingerprint == self.state_hash.last() || exact_hash().is_some_and(|it| Some(it) == saved.exact_hash)
-        };
+        let is_same = || saved.fingerprint == self.state_hash.last() || exact_hash() == saved.exact_hash;
         if saved.version != self.executor.version() || (saved.shape == self.executor.shape() && is_same()) {
             return Ok(());
         }
@@ -127,8 +126,9 @@ impl Adapter {
             let mut content = self.executor.copy().map_or(Content::Nothing, |it| Content::State(it, build));
             let synced = self.executor.with_database(&mut |database| {
                 database.sync()?;
-                if is_full {
-                    content = Content::Database(database.snapshot()?);
+                if let Some(demand) = self.progress.demand.clone().filter(|_| is_full) {
+                    content =
+                        Content::Database(database.snapshot().unwrap_or_else(|error| Box::new(|_| Err(error))), demand);
                 }
                 Ok(())
             });

@@ -170,7 +170,7 @@ fn a_command_that_is_too_deep_or_is_decoded_as_another_is_rejected() {
     values! {
         enum Deep { Leaf, Around(Box<Deep>) }
         #[serde(untagged)]
-        enum Command { Add { number: u8 }, AddTimes { number: u8, times: u8 } }
+        enum Command { Add { number: u8 }, AddTimes { number: u8, times: u8 }, Short(u32), Long(u64) }
     }
     let nested = |levels| (0..levels).fold(Deep::Leaf, |inner, _| Deep::Around(inner.into()));
     for format in [Format::First, Format::Second] {
@@ -178,6 +178,7 @@ fn a_command_that_is_too_deep_or_is_decoded_as_another_is_rejected() {
         assert!(encode_command(&nested(COMMAND_DEPTH_MAX + 1), format).unwrap_err().to_string().contains("nested"));
         encode_command(&Command::Add { number: 2 }, format).unwrap();
         encode_command(&Command::AddTimes { number: 2, times: 10 }, format).unwrap_err();
+        encode_command(&Command::Long(5), format).unwrap_err();
         encode_command(&Unreadable::WIDE, format).unwrap_err();
     }
 }

@@ -157,3 +157,22 @@ fn blank_tables_in_a_used_directory_need_its_first_initial_state() {
     };
     assert!(matches!([1000, 0, 1000].map(open), [None, Some(MachineError::OtherInitialState), None]));
 }
+
+#[test]
+fn a_set_whose_order_changes_the_fingerprint_does_not_prevent_a_restart() {
+    #[derive(Clone, Default, Serialize, Deserialize)]
+    struct Unordered(#[serde(serialize_with = "as_list")] std::collections::HashSet<u32>);
+    fn as_list<S: serde::Serializer>(set: &std::collections::HashSet<u32>, to: S) -> Result<S::Ok, S::Error> {
+        Vec::from_iter(set).serialize(to)
+    }
+    impl InMemoryStateMachine for Unordered {
+        type Command = ();
+        type Reply = ();
+        const CHECKS_SNAPSHOTS: bool = false;
+        fn apply(&mut self, (): (), _: Context) {}
+    }
+
+    let tables = Arc::default();
+    try_open(Unordered((0..100).collect()), &tables).unwrap();
+    assert_eq!(restored(Unordered::default(), &tables).unwrap().0.len(), 100);
+}

@@ -97,7 +97,7 @@ impl Database for Notes {
         io::copy(snapshot, &mut File::create(&copy)?)?;
         self.db.execute_batch("COMMIT")?;
         self.db.restore(MAIN_DB, &copy, None::<fn(_)>)?;
-        self.db.execute_batch("BEGIN")?;
+        self.db.execute_batch("PRAGMA wal_checkpoint(TRUNCATE); BEGIN")?;
         Ok(fs::remove_file(copy)?)
     }
 }
