@@ -88,7 +88,7 @@ impl Contact {
         let since = Instant::now();
         let mut last = self.last.lock().await;
         if let Some((at, outcome)) = &*last
-            && since < *at + self.interval()
+            && (since < *at + self.interval() || (outcome.is_err() && self.lacks_peers()))
         {
             return outcome.clone();
         }
@@ -98,6 +98,12 @@ impl Contact {
         };
         *last = Some((Instant::now(), outcome.clone()));
         outcome
+    }
+
+    /// A load balancer may lead a watch back to a partitioned node again and again, and each read would take seconds.
+    fn lacks_peers(&self) -> bool {
+        let engine = self.backend.log.status().engine;
+        engine.leader.is_none() && self.backend.check_quorum(&engine).is_err()
     }
 
     fn interval(&self) -> Duration {
