@@ -292,9 +292,10 @@ fn requests_beyond_a_limit_are_rejected() {
     let mut node = RaftNode::on(settings, voters(&[1, 2, 3]), Disk::default());
     node.propose(1);
     elect(&mut node);
-    node.propose(2);
-    node.propose(3);
-    node.step(Input::Propose { id: request(1, 4), data: Data::from(vec![0; 101]) });
+    // The no-op takes one of the two entries, so the second command waits.
+    (2..=4).for_each(|sequence| node.propose(sequence));
+    assert_eq!(node.last(), 2);
+    node.step(Input::Propose { id: request(1, 5), data: Data::from(vec![0; 101]) });
     let reasons: Vec<Rejection> = node.rejected.iter().map(|refused| refused.reason.clone()).collect();
     assert_eq!(reasons, [Rejection::NoLeader, Rejection::Busy, Rejection::TooLarge { bytes: 101, limit: 100 }]);
 }

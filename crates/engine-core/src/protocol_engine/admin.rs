@@ -20,13 +20,18 @@ impl<P: Protocol> ProtocolEngine<P> {
         self.reject_if_failed(id, outcome);
     }
 
-    /// Executes a request at the leader.
+    /// Executes a request at the leader, or [defers](super::deferred) it if commands wait for a slot.
     pub(super) fn execute_admin(&mut self, id: RequestId, request: AdminRequest) -> Result<(), Rejection> {
-        match request {
-            AdminRequest::ChangeMembership(target) => self.change_membership(id, &target),
-            AdminRequest::TransferLeadership(to) => self.begin_transfer(TransferReason::Request(id), to),
-            AdminRequest::SwitchEngine(to) => self.switch_engine(id, to),
+        let outcome = match &request {
+            AdminRequest::ChangeMembership(target) => self.change_membership(id, target),
+            AdminRequest::TransferLeadership(to) => return self.begin_transfer(TransferReason::Request(id), *to),
+            AdminRequest::SwitchEngine(to) => self.switch_engine(id, *to),
+        };
+        if outcome == Err(Rejection::Busy) && !self.deferred.is_empty() && self.deferred.admin.is_none() {
+            self.deferred.admin = Some((id, request));
+            return Ok(());
         }
+        outcome
     }
 
     fn switch_engine(&mut self, id: RequestId, to: EngineName) -> Result<(), Rejection> {

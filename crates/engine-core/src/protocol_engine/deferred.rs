@@ -15,7 +15,7 @@ use consensus_api::{Entry, Limits, NodeId, Payload, Protocol, Rejection, Request
 
 use super::ProtocolEngine;
 use super::kept_commands::State;
-use crate::forwarding::Proposal;
+use crate::forwarding::{AdminRequest, Proposal};
 
 const SLICE_COMMANDS: usize = 256;
 
@@ -27,9 +27,15 @@ pub(super) struct DeferredCommands {
     bytes: usize,
     // The number of earlier commands that were appended since the last completed write.
     in_slice: usize,
+    // The request of an operator that gets the next free slot. A retry would never find one behind the queue.
+    pub(super) admin: Option<(RequestId, AdminRequest)>,
 }
 
 impl DeferredCommands {
+    pub(super) fn is_empty(&self) -> bool {
+        self.queue.is_empty()
+    }
+
     pub(super) fn begin_slice(&mut self) {
         self.in_slice = 0;
     }
@@ -84,6 +90,10 @@ impl<P: Protocol> ProtocolEngine<P> {
     /// ballots, and the deferred commands. Returns the reason if the protocol has refused one of them.
     /// No new command may overtake it then.
     pub(super) fn append_earlier_commands(&mut self) -> Result<(), Rejection> {
+        if let Some((id, request)) = self.deferred.admin.take() {
+            let outcome = self.execute_admin(id, request);
+            self.reject_if_failed(id, outcome);
+        }
         while self.deferred.in_slice < SLICE_COMMANDS {
             if let Some(Proposal { id, data, serial, .. }) = self.kept.next_unsent() {
                 self.append(Payload::Hedged { id, data, serial })?;

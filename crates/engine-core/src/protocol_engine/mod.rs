@@ -19,7 +19,7 @@ mod requests;
 
 use consensus_api::{
     Ballot, Effects, Engine, EngineConfig, EngineError, EngineOption, EngineSet, EngineStatus, Era, Input, Leadership,
-    LogIndex, MonoTime, Outgoing, Payload, Protocol, ProtocolInput, ProtocolOutput, Recovered, RoleChange,
+    LogIndex, MonoTime, Outgoing, Payload, Protocol, ProtocolInput, ProtocolOutput, Recovered, Rejection, RoleChange,
 };
 use serde::{Deserialize, Serialize};
 
@@ -334,6 +334,9 @@ impl<P: Protocol> ProtocolEngine<P> {
         }
         let abandoned = self.forward_queue.abandon(leader);
         self.effects.rejected.extend(abandoned);
+        if let Some((id, _)) = self.deferred.admin.take() {
+            self.reject_if_failed(id, Err(Rejection::NotLeader { leader }));
+        }
         if before.ballot.round != ballot.round {
             // Their origins send them to the next leader.
             self.deferred = DeferredCommands::default();

@@ -171,11 +171,9 @@ fn commands_that_have_waited_for_one_change_do_not_block_the_next_forever() {
         node.sync();
         let slot = node.commit() + 1;
         node.receive(2, accepted(b, &[(slot, slot)], slot - 1));
-        node.rejections();
         node.change(2 * sequence, Membership { version: 1, ..members(&[1, 2], &[4]) });
-        let is_proposed = node.rejections().is_empty();
         node.propose(2 * sequence + 1);
-        is_proposed
+        node.connected_ids().contains(&4)
     });
     assert!(is_proposed);
 }

@@ -103,9 +103,10 @@ fn at_most_a_window_of_slots_is_open() {
     for sequence in 1..=5 {
         node.propose(sequence);
     }
-    assert_eq!((node.last(), node.rejections()), (4, vec![Rejection::Busy]));
+    assert_eq!((node.last(), node.rejections()), (4, vec![]));
     node.sync();
     node.receive(2, accepted(b, &[(1, 1)], 0));
+    assert_eq!(node.last(), 5, "the fifth command has waited");
     node.propose(6);
     assert_eq!(node.last(), 5);
 }
