@@ -44,7 +44,7 @@ use crate::snapshots::SnapshotHandle;
 use crate::timer::Timer;
 use crate::versions::Versions;
 use crate::watchdog::{Iteration, Watchdog};
-use crate::writer::LogChange;
+use crate::writer::{LogChange, QuickLog};
 
 /// A request of the [`Replica`](crate::Replica) handle.
 pub(crate) enum Request {
@@ -73,6 +73,7 @@ pub(crate) struct Driver<E: Engine> {
     pub(crate) inbox: mpsc::Receiver<PeerMessage<E::Message>>,
     pub(crate) completions: mpsc::UnboundedReceiver<Completion>,
     pub(crate) changes: worker::Sender<LogChange>,
+    pub(crate) quick_log: Option<QuickLog>,
     pub(crate) applier: Arc<Mutex<Applier>>,
     /// The result of entries that this task applied itself, kept until it is reported to the engine.
     pub(crate) applied_here: Option<AppliedHash>,
@@ -428,7 +429,14 @@ impl<E: Engine> Driver<E> {
     }
 
     fn trim(&self, position: LogId) -> Result<(), FatalError> {
-        self.changes.send(LogChange::Trim(position)).map_err(|_| thread_ended("writer"))
+        self.change_log(LogChange::Trim(position))
+    }
+
+    fn change_log(&self, change: LogChange) -> Result<(), FatalError> {
+        match &self.quick_log {
+            Some(log) => log.change(change, &self.shared.counters),
+            None => self.changes.send(change).map_err(|_| thread_ended("writer")),
+        }
     }
 
     /// Returns the engine's input after the log was trimmed to `base`, for an installed or a local snapshot.
@@ -501,7 +509,7 @@ impl<E: Engine> ActionHandler<E::Message> for Driver<E> {
 
     fn write(&mut self, write: Write) -> Result<(), FatalError> {
         self.backlog.written(&write);
-        self.changes.send(LogChange::Write(write)).map_err(|_| thread_ended("writer"))
+        self.change_log(LogChange::Write(write))
     }
 
     fn send(&mut self, messages: Vec<Outgoing<E::Message>>) -> Result<(), FatalError> {

@@ -112,7 +112,7 @@ use crate::supervisor::{ExitGuard, Shutdown, Worker, supervise, thread};
 use crate::transfer_task::TransferTask;
 use crate::versions::Versions;
 use crate::watchdog::Watchdog;
-use crate::writer::LogChange;
+use crate::writer::{LogChange, QuickLog};
 
 pub use counters::ReplicaCounts;
 pub use error::{Difference, Divergence, FatalError, PartError, ReplicaError, catch_panic};
@@ -197,6 +197,8 @@ pub fn start<E: Engine>(config: ReplicaConfig, parts: Parts) -> Result<Replica, 
     shared.applied_membership.lock().clone_from(&applied.membership);
     let (completion_sender, completions) = mpsc::unbounded_channel();
     let completion_sender = Completions(completion_sender);
+    let quick_log =
+        parts.is_log_quick.then(|| QuickLog { log: parts.log.clone(), completions: completion_sender.clone() });
     let Threads { workers, changes, applier, jobs, log_reads, mut snapshots, digests, shutdown } =
         start_threads(parts, settings, (core.applied(), newest), &pending, &completion_sender, &shared)?;
     snapshots.policy.count_stored(uncovered_bytes);
@@ -215,6 +217,7 @@ pub fn start<E: Engine>(config: ReplicaConfig, parts: Parts) -> Result<Replica, 
         completions,
         changes,
         applier,
+        quick_log,
         applied_here: None,
         jobs,
         log_reads,
@@ -252,7 +255,7 @@ fn start_threads(
     completions: &Completions,
     shared: &SharedStatus,
 ) -> Result<Threads, ReplicaError> {
-    let Parts { log, transport, mut machine, snapshots: store } = parts;
+    let Parts { log, transport, mut machine, snapshots: store, .. } = parts;
     let table_writer = machine.table_writer();
     let (changes, change_receiver) = worker::channel();
     let (jobs, job_receiver) = worker::channel();

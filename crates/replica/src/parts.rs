@@ -13,6 +13,7 @@ pub struct Parts {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) machine: Box<dyn StateMachine>,
     pub(crate) snapshots: Arc<dyn SnapshotStore>,
+    pub(crate) is_log_quick: bool,
 }
 
 impl Parts {
@@ -24,6 +25,12 @@ impl Parts {
         machine: impl StateMachine,
         snapshots: Arc<impl SnapshotStore>,
     ) -> Parts {
-        Parts { log, transport, machine: Box::new(machine), snapshots }
+        Parts { log, transport, machine: Box::new(machine), snapshots, is_log_quick: false }
+    }
+
+    /// Says whether the log never waits, as in memory. The engine's task then writes it, which saves two thread switches.
+    #[must_use]
+    pub fn with_quick_log(self, is_log_quick: bool) -> Parts {
+        Parts { is_log_quick, ..self }
     }
 }

@@ -89,6 +89,7 @@ const FULL: u8 = 3;
 const INVALID: u8 = 4;
 
 /// Appends the outcome of a command that was just executed. No encoded reply is empty, so that stands for a lost reply.
+#[inline]
 pub(super) fn put_executed(to: &mut Vec<u8>, reply: Option<&[u8]>) {
     to.push(EXECUTED);
     put_bytes(to, reply.unwrap_or_default());

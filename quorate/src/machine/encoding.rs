@@ -69,9 +69,9 @@ fn encode_within<T: Serialize + DeserializeOwned>(
     {
         return Ok(bytes);
     }
-    let mut bytes = Vec::new();
+    let mut bytes = Vec::with_capacity(32);
     encoder::write(value, &mut bytes, depth_max)?;
-    compare(exact_hash(value)?, decode::<T>(&bytes)).map(|()| bytes)
+    compare(exact_hash(value)?, decoder::read::<T>(&bytes[..]).map_err(Into::into)).map(|()| bytes)
 }
 
 fn through_message_pack<T: Serialize + DeserializeOwned>(

@@ -254,7 +254,8 @@ impl<S: SupervisedStore> Ready<S> {
         link.set_cluster(cluster, &founders);
         let snapshots = settings.snapshots.clone();
         let config = ReplicaConfig { engine, founders, requests_max: REQUESTS_MAX, snapshots };
-        let replica = Arc::new(settings.engine.start(config, link.parts(&*store, machine, full.clone()))?);
+        let parts = link.parts(&*store, machine, full.clone()).with_quick_log(S::HAS_QUICK_LOG);
+        let replica = Arc::new(settings.engine.start(config, parts)?);
         let (open_store, exporting) = (Arc::downgrade(&store), Arc::downgrade(&store));
         let closed = || StoreError::recoverable("the node has stopped");
         let shared = Shared {

@@ -13,6 +13,9 @@ use replica::scrub::Scrub;
 ///
 /// The methods that can fail may block on the disk, and fail only if the disk fails.
 pub trait SupervisedStore: Store {
+    /// Whether the log never waits, so that the engine's task may write it.
+    const HAS_QUICK_LOG: bool = false;
+
     /// Returns the starts that [`save_peer_starts`](SupervisedStore::save_peer_starts) has saved.
     fn peer_starts(&self) -> Result<BTreeMap<NodeId, StoreStart>, StoreError>;
 
@@ -55,6 +58,8 @@ pub trait SupervisedStore: Store {
 
 /// A store in memory cannot be copied and ends with its process, so it records nothing.
 impl SupervisedStore for memory::MemoryStore {
+    const HAS_QUICK_LOG: bool = true;
+
     fn peer_starts(&self) -> Result<BTreeMap<NodeId, StoreStart>, StoreError> {
         Ok(BTreeMap::new())
     }
