@@ -38,7 +38,7 @@ use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use consensus_api::{NodeId, Rejection};
 use hyper::StatusCode;
-use hyper::header::{CONTENT_TYPE, HeaderValue, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE};
+use hyper::header::{CONNECTION, CONTENT_TYPE, HeaderValue, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE};
 use kv_api::protocol::{ErrorCode, ErrorReply};
 use kv_api::{CommandError, Reply, SessionIdError, SessionTag};
 use kv_core::{AuthError, Error};
@@ -196,6 +196,10 @@ impl IntoResponse for ApiError {
         if self.status == StatusCode::UNAUTHORIZED {
             // Do not offer `Basic`: a browser would ask for a password, and then send it by itself.
             response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"quorate\""));
+        }
+        if self.status == StatusCode::SERVICE_UNAVAILABLE {
+            // Behind a load balancer, a retry on this connection would reach this node again.
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         if self.status == StatusCode::TOO_MANY_REQUESTS {
             response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(RETRY_AFTER_SECONDS));

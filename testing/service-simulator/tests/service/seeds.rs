@@ -33,7 +33,20 @@ fn clients_get_past_a_balancer_that_still_chooses_a_paused_node() {
     }
 }
 
+#[test]
+fn an_http_client_behind_a_balancer_leaves_a_partitioned_node() {
+    pass("raft", 10388..10389);
+}
+
 mod long {
+    #[test]
+    #[ignore = "long"]
+    fn no_client_starves_at_a_node_with_a_small_window_or_a_congested_link() {
+        for (engine, seed) in [("raft", 6174), ("paxos", 6126), ("quepaxa", 5005)] {
+            super::pass(engine, seed..seed + 1);
+        }
+    }
+
     #[test]
     #[ignore = "long"]
     fn raft_passes() {
