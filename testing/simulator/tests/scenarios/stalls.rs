@@ -69,13 +69,19 @@ fn a_busy_leader_whose_disk_hangs_is_replaced_although_the_other_disks_are_slow<
 
 /// The first transfer may choose the other hung node. The second transfer starts four election timeouts later.
 fn a_busy_leader_whose_disk_hangs_does_not_wait_for_a_successor_whose_disk_hangs<P: MessageNames>() {
-    let mut sim = Sim::<P>::with(WorldConfig { nodes: 5, sync: SpanUs::new(60_000, 60_000), ..WorldConfig::default() });
-    let hung = sim.elects_leader_within(40);
-    sim.run(10);
-    hang_disk(&mut sim, if hung == ONE { TWO } else { ONE });
-    assert!(!is_replaced_under_load(&mut sim, 5, hung, election_timeouts(1)));
-    hang_disk(&mut sim, hung);
-    assert!(is_replaced_under_load(&mut sim, 5, hung, election_timeouts(10)));
+    // Under load, a hung QuePaxa node falls behind and is not chosen. So the load may also begin with the transfer.
+    for quiet_timeouts in [0, 4] {
+        let mut sim =
+            Sim::<P>::with(WorldConfig { nodes: 5, sync: SpanUs::new(60_000, 60_000), ..WorldConfig::default() });
+        let hung = sim.elects_leader_within(40);
+        sim.run(10);
+        hang_disk(&mut sim, if hung == ONE { TWO } else { ONE });
+        assert!(!is_replaced_under_load(&mut sim, 5, hung, election_timeouts(1)));
+        hang_disk(&mut sim, hung);
+        sim.append(hung, "k", "x");
+        sim.run_for(election_timeouts(quiet_timeouts));
+        assert!(is_replaced_under_load(&mut sim, 5, hung, election_timeouts(10 - quiet_timeouts)));
+    }
 }
 
 /// The followers often commit an entry before the leader has stored it, but no other leader would do better.
