@@ -14,6 +14,10 @@ use crate::backoff::Backoff;
 /// The delay before each search. Most elections end before the first search, and so cause no handshakes.
 const SEARCH_BACKOFF: Backoff = Backoff { min: Duration::from_millis(100), max: Duration::from_secs(2) };
 
+/// A load balancer may lead back to the same node, which says nothing about the others. That happens this often before
+/// the delay grows.
+const QUICK_RETURNS_MAX: u32 = 8;
+
 #[derive(Debug)]
 pub(super) struct LeaderLoss {
     node: NodeId,
@@ -21,18 +25,21 @@ pub(super) struct LeaderLoss {
     has_led: bool,
     search_due: Option<Instant>,
     searches: u32,
+    returns: u32,
 }
 
 impl LeaderLoss {
     pub(super) fn new(welcome: &Welcome, now: Instant) -> LeaderLoss {
-        let mut loss = LeaderLoss { node: welcome.node, has_led: false, search_due: None, searches: 0 };
+        let mut loss = LeaderLoss { node: welcome.node, has_led: false, search_due: None, searches: 0, returns: 0 };
         loss.on_leader(&welcome.leader, now);
         loss
     }
 
     pub(super) fn on_leader(&mut self, leader: &Leader, now: Instant) {
         match leader.node {
-            Some(leader) => (self.has_led, self.search_due, self.searches) = (leader == self.node, None, 0),
+            Some(leader) => {
+                (self.has_led, self.search_due, self.searches, self.returns) = (leader == self.node, None, 0, 0)
+            }
             None if self.search_due.is_some() => {}
             None if self.has_led => self.search_due = Some(now),
             None => self.back_off(now),
@@ -48,7 +55,10 @@ impl LeaderLoss {
     pub(super) fn on_search(&mut self, found: Option<&Welcome>, now: Instant) -> bool {
         // Any other node is better than a leader that has stepped down, since it may be electing the successor.
         let is_better = found.is_some_and(|it| it.node != self.node && (self.has_led || it.leader.node.is_some()));
-        if !is_better {
+        if found.is_some_and(|it| it.node == self.node) && self.returns < QUICK_RETURNS_MAX {
+            (self.search_due, self.returns) =
+                (Some(now + SEARCH_BACKOFF.delay(0, runtime::random())), self.returns + 1);
+        } else if !is_better {
             self.back_off(now);
         }
         is_better

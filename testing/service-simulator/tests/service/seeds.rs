@@ -34,7 +34,8 @@ fn clients_get_past_a_balancer_that_still_chooses_a_paused_node() {
 }
 
 #[test]
-fn an_http_client_behind_a_balancer_leaves_a_partitioned_node() {
+fn clients_behind_a_balancer_leave_a_partitioned_node() {
+    pass("raft", 10596..10597);
     pass("raft", 10388..10389);
 }
 
