@@ -105,7 +105,7 @@ impl Replica {
         }
     }
 
-    /// Works like [`propose`](ReplicatedLog::propose) for an entry that holds this many commands. Admission counts each
+    /// Works like [`propose`](ReplicatedLog::propose) for an entry that holds this many commands. The window counts each
     /// of them, because a state machine may need long for a few bytes.
     ///
     /// # Errors

@@ -73,13 +73,28 @@ fn write_state(
     let stream = tables::write_stream(tables, previous, &mut leftovers, save)?;
     // The decoded state takes the memory of the copy, unless that may be needed again.
     let spare = (format == Format::First).then_some(state);
+    release_free_memory(stream);
     let checked = round_trip.map(|it| tables::read_stream(tables, stream, |saved| it.check(saved)).map(|()| it.hash));
+    release_free_memory(stream);
     match (checked.transpose(), spare) {
         (Err(MachineError::Restore(_)), Some(state)) => write_state(tables, previous, batch, state, Format::Second),
         (Err(MachineError::Restore(error)), None) => Err(MachineError::Save(error)),
         (checked, _) => {
             batch.changes.extend(leftovers.changes);
             checked.map(|hash| (stream, hash))
+        }
+    }
+}
+
+/// Returns the memory of a large state to the system. glibc would keep it for the thread that has allocated it, so the
+/// copy and the decoded state would each keep their own.
+#[allow(unsafe_code)]
+fn release_free_memory(of: Stream) {
+    if of.is_large() {
+        // SAFETY: the function has no preconditions, and any thread may call it.
+        #[cfg(all(target_os = "linux", target_env = "gnu"))]
+        unsafe {
+            libc::malloc_trim(0);
         }
     }
 }

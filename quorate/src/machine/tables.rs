@@ -49,6 +49,10 @@ impl Stream {
         [b"chunk".as_slice(), &[u8::from(self.side)], &chunk.to_be_bytes()].concat()
     }
 
+    pub(super) fn is_large(self) -> bool {
+        self.chunks > CHUNKS_PER_FLUSH
+    }
+
     pub(super) fn delete(self, batch: &mut TableBatch) {
         (0..self.chunks).for_each(|chunk| batch.delete(STATE, self.key(chunk)));
     }
