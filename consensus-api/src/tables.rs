@@ -49,6 +49,12 @@ pub trait Tables: TableRead + Send + Sync + 'static {
     /// batches, but never part of a batch.
     fn write(&self, batch: TableBatch) -> Result<(), StoreError>;
 
+    /// Keeps snapshots from being taken until the result is dropped, so that a change that is too large for one batch
+    /// can be written in several. Returns `None` if these tables cannot do that, which is the default.
+    fn delay_snapshots(&self) -> Option<Box<dyn Sync + '_>> {
+        None
+    }
+
     /// Returns the value of `key` that would survive a power loss now.
     fn get_persisted(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StoreError>;
 

@@ -220,6 +220,7 @@ impl RocksSnapshots {
     fn create_checkpoint(&self, taking: &Path, live: &Generation) -> Result<SnapshotManifest, StorageError> {
         // Check the free space first, because a failed flush is fatal to the tables.
         files::check_free_space(taking.parent().unwrap_or(taking), live.unflushed_bytes()?)?;
+        let between_writes = self.tables.checkpoint.lock();
         // The checkpoint's own flush can return early, and the snapshot would then lack the last batches.
         live.flush().or_else(|error| check_background(&live.db).and(Err(error)))?;
         let checkpoint = Checkpoint::new(&live.db).map_err(StorageError::rocks("prepare a snapshot"))?;
@@ -228,6 +229,7 @@ impl RocksSnapshots {
             check_background(&live.db)?;
             return Err(StorageError::rocks("take a snapshot of the tables")(source));
         }
+        drop(between_writes);
         let applied = self.read_applied(&Generation::open_to_read(taking, &live.names)?, "the snapshot")?;
         let membership = Membership::clone(&applied.membership.as_ref().ok_or(StorageError::NoMembers)?.latest);
         let newest = self.retained.list().into_iter().next();

@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use consensus_api::{StoreError, Table, TableBatch, TableRead, Tables, Visit};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use rocksdb::{
     ColumnFamily, DBAccess, DBRawIteratorWithThreadMode, FlushOptions, ReadOptions, ReadTier, Snapshot, WriteBatch,
     WriteOptions, properties,
@@ -34,11 +34,13 @@ use crate::generations::Generation;
 pub struct RocksTables {
     live: RwLock<Arc<Generation>>,
     writes: AtomicU64,
+    /// A checkpoint holds this lock, and so does a writer that [delays snapshots](Tables::delay_snapshots).
+    pub(crate) checkpoint: Mutex<()>,
 }
 
 impl RocksTables {
     pub(crate) fn new(live: Generation) -> RocksTables {
-        RocksTables { live: RwLock::new(Arc::new(live)), writes: AtomicU64::new(0) }
+        RocksTables { live: RwLock::new(Arc::new(live)), writes: AtomicU64::new(0), checkpoint: Mutex::new(()) }
     }
 
     pub(crate) fn live(&self) -> Arc<Generation> {
@@ -173,6 +175,10 @@ impl Tables for RocksTables {
         live.db.write_opt(changes, &options).map_err(live.failed("write to the tables"))?;
         self.writes.fetch_add(1, Ordering::Relaxed);
         Ok(check_background(&live.db)?)
+    }
+
+    fn delay_snapshots(&self) -> Option<Box<dyn Sync + '_>> {
+        Some(Box::new(self.checkpoint.lock()))
     }
 
     fn get_persisted(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StoreError> {

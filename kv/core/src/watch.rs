@@ -110,7 +110,7 @@ impl Watches {
         let feed =
             current.upgrade().filter(|feed| !feed.has_failed()).unwrap_or_else(|| Feed::start(self.source.clone()));
         *current = Arc::downgrade(&feed);
-        Subscription::new(feed, self.source.clone())
+        Subscription::new(feed, self.source.clone(), self.memory.capacity_bytes())
     }
 
     /// Returns whether the node reads new events for some subscription.

@@ -15,7 +15,7 @@ use std::collections::HashMap;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use consensus_api::{LogId, LogIndex, TableBatch, TableRead, Tables, codec};
+use consensus_api::{AppliedMembership, LogId, LogIndex, TableBatch, TableRead, Tables, codec};
 use twox_hash::XxHash3_64;
 
 use crate::error::KvError;
@@ -36,10 +36,14 @@ pub struct Salvaged {
     /// The revisions of which some changes are unreadable in every copy. A key that was last written or deleted in one
     /// of them is missing, or has an earlier value. The list is empty if no current item is affected.
     pub lost_revisions: Vec<RangeInclusive<u64>>,
+    /// The kept keys that may have an earlier value, or may have been deleted: no change of theirs follows `lost_revisions`.
+    pub uncertain_keys: Vec<Bytes>,
     /// The keys whose values are unreadable in every copy. They are left out.
     pub lost_keys: Vec<Bytes>,
     /// Whether the sessions and leases are unreadable. They are then left out, with their keys.
     pub lacks_sessions: bool,
+    /// Whether the tables come from [`salvage_without_metadata`].
+    pub lacks_metadata: bool,
 }
 
 impl Salvaged {
@@ -81,13 +85,32 @@ pub fn salvage(
     {
         let items = current_items(&copies, &base.progress)?;
         if base.sessions.is_some() && is_exact(&items, &base.progress) {
-            return write(&copies, base, items, target).map(Some);
+            return write(&copies, base, items, Vec::new(), target).map(Some);
         }
     }
     let items = current_items(&copies, &newest.progress)?;
     let lost_revisions =
         if is_exact(&items, &newest.progress) { Vec::new() } else { newest_copy.lost_revisions(&copies) };
-    Ok(Some(Salvaged { lost_revisions, ..write(&copies, newest, items, target)? }))
+    write(&copies, newest, items, lost_revisions, target).map(Some)
+}
+
+/// Writes the readable items of one copy to `target` if [`salvage`] has found no metadata. The copy must include at
+/// least the entries up to `position`. The users may be lost, and later entries may take effect a second time.
+///
+/// # Errors
+/// Fails like [`salvage`].
+pub fn salvage_without_metadata(
+    copy: &dyn TableRead,
+    position: LogId,
+    members: &AppliedMembership,
+    target: &impl Tables,
+) -> Result<Salvaged, KvError> {
+    let mut copies = [Readable::scan(copy)];
+    let has_gaps = copies[0].assume_base(position, members)?;
+    let Some(base) = &copies[0].base else { unreachable!("the base was just set") };
+    let lost_revisions = if has_gaps { copies[0].lost_revisions(&copies) } else { Vec::new() };
+    let salvaged = write(&copies, base, current_items(&copies, &base.progress)?, lost_revisions, target)?;
+    Ok(Salvaged { lacks_metadata: true, ..salvaged })
 }
 
 /// Returns the changes that are the current items at `progress` as far as the copies can tell, in order.
@@ -134,9 +157,20 @@ fn read_value(copies: &[Readable<'_>], number: u64, hash: u64) -> Option<Bytes> 
     values.find(|value| XxHash3_64::oneshot(value) == hash)
 }
 
-fn write(copies: &[Readable<'_>], base: &Base, items: Vec<Newest>, target: &impl Tables) -> Result<Salvaged, KvError> {
-    let mut salvaged =
-        Salvaged { position: base.position, lacks_sessions: base.sessions.is_none(), ..Salvaged::default() };
+fn write(
+    copies: &[Readable<'_>],
+    base: &Base,
+    items: Vec<Newest>,
+    lost_revisions: Vec<RangeInclusive<u64>>,
+    target: &impl Tables,
+) -> Result<Salvaged, KvError> {
+    let last_lost_revision = lost_revisions.last().map_or(0, |lost| *lost.end());
+    let mut salvaged = Salvaged {
+        position: base.position,
+        lost_revisions,
+        lacks_sessions: base.sessions.is_none(),
+        ..Salvaged::default()
+    };
     let mut progress = Progress { keys: 0, items_hash: 0, ..base.progress };
     let (mut batch, mut blocks, mut batch_bytes) = (TableBatch::default(), BlockWriter::default(), 0);
     for neighbours in items.chunk_by(|one, next| (one.copy, one.block) == (next.copy, next.block)) {
@@ -153,6 +187,9 @@ fn write(copies: &[Readable<'_>], base: &Base, items: Vec<Newest>, target: &impl
                     continue;
                 };
                 batch.put(VALUES, number_key(number), value);
+            }
+            if change.revision < last_lost_revision {
+                salvaged.uncertain_keys.push(Bytes::copy_from_slice(change.key));
             }
             blocks.put_stored(&mut batch, number, &change);
             progress.keys += 1;

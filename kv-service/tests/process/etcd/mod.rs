@@ -5,6 +5,8 @@ mod clients;
 mod conformance;
 #[cfg(target_os = "linux")]
 mod history;
+#[cfg(target_os = "linux")]
+mod large_delete;
 mod leases;
 pub mod migration;
 mod recorded_cases;

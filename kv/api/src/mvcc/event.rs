@@ -9,10 +9,11 @@ pub struct EventQuery {
     pub keys: KeyRange,
     /// The first revision to return. It is at least 1, and may be in the future.
     pub from_revision: u64,
+    /// The [`EventPage::changes_passed`] of the previous page, or zero.
+    pub changes_passed: u64,
     /// Whether to fill in [`Event::previous`].
     pub with_previous: bool,
-    /// The maximum number of events in a page. A page holds whole revisions, so a page with a single revision may
-    /// exceed this limit.
+    /// The maximum number of events in a page. A page with a single revision may exceed this limit.
     pub events_max: usize,
     /// The maximum size of a page, in bytes. A page with a single revision may exceed this limit.
     pub bytes_max: usize,
@@ -34,4 +35,7 @@ pub struct EventPage {
     pub events: Vec<Event>,
     /// The revision at which the next page starts.
     pub next_revision: u64,
+    /// The number of changes of `next_revision`, to any key, that the pages so far cover. It is zero unless the page ends
+    /// within a revision that has megabytes of events.
+    pub changes_passed: u64,
 }

@@ -99,9 +99,10 @@ impl Drop for Feed {
 }
 
 async fn run(source: Arc<Source>, state: Arc<Mutex<State>>) {
+    let mut changes_passed = 0;
     let failure = loop {
-        match read_next(&source, &state).await {
-            Ok(()) => {}
+        match read_next(&source, &state, changes_passed).await {
+            Ok(passed) => changes_passed = passed,
             // The node lacks some events, for example after it has installed a snapshot. Another node may still have
             // them.
             Err(Error::Mvcc(Rejection::Compacted { .. })) => {
@@ -115,34 +116,36 @@ async fn run(source: Arc<Source>, state: Arc<Mutex<State>>) {
     state.queues.values().for_each(|queue| queue.notify.notify_one());
 }
 
-async fn read_next(source: &Source, state: &Mutex<State>) -> Result<(), Error> {
+/// Reads and publishes a page. Takes and returns the position within a revision; see [`EventPage::changes_passed`].
+async fn read_next(source: &Source, state: &Mutex<State>, changes_passed: u64) -> Result<u64, Error> {
     let from_revision = state.lock().recent.next_revision();
     source.wait_for_revision(from_revision).await?;
-    let (revision, with_previous) = (source.reader.revision(), state.lock().previous_wanted_by > 0);
+    let revision = source.reader.revision();
+    let with_previous = changes_passed == 0 && state.lock().previous_wanted_by > 0;
     let mut query = EventQuery {
         keys: KeyRange::default(),
         from_revision,
+        changes_passed,
         with_previous,
         events_max: READ_EVENTS_MAX,
         bytes_max: READ_BYTES_MAX,
     };
     let page = match source.reader.live_events(query.clone()).await {
-        // The previous items may be too large or already removed. That must not cancel the watches that do not need
-        // them.
+        // The previous items may be removed already. That must not cancel the watches that do not need them.
         Err(Error::Mvcc(_)) if with_previous => {
             query.with_previous = false;
             source.reader.live_events(query.clone()).await?
         }
         page => page?,
     };
-    let has_caught_up = page.next_revision > revision;
+    let (has_caught_up, changes_passed) = (page.next_revision > revision, page.changes_passed);
     let woken = state.lock().publish(page, query.with_previous);
     // Let the woken watches take their turns before the pause starts, because their turns may outlast the pause.
     tokio::task::yield_now().await;
     if has_caught_up {
         runtime::time::sleep((PAUSE_PER_WATCH * woken).clamp(PAUSE_MIN, PAUSE_MAX)).await;
     }
-    Ok(())
+    Ok(changes_passed)
 }
 
 impl State {

@@ -94,10 +94,19 @@ impl Recent {
         self.next_revision
     }
 
+    /// Returns whether the feed has read any event of this revision or of a later revision.
+    pub(super) fn has_reached(&self, revision: u64) -> bool {
+        revision < self.next_revision.max(self.first_revision)
+    }
+
     pub(super) fn append(&mut self, page: EventPage, has_previous: bool) {
         self.next_revision = page.next_revision;
         if !has_previous {
             self.previous_from = page.next_revision;
+        }
+        if page.changes_passed > 0 {
+            // Watches read such a large revision from the state machine.
+            self.first_revision = page.next_revision + 1;
         }
         for event in page.events {
             self.bytes += memory_bytes(&event);
@@ -106,7 +115,7 @@ impl Recent {
                 && let Some(oldest) = self.events.pop_front()
             {
                 self.bytes -= memory_bytes(&oldest);
-                self.first_revision = oldest.change.revision + 1;
+                self.first_revision = self.first_revision.max(oldest.change.revision + 1);
             }
         }
     }

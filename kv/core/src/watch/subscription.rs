@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use kv_api::KeyRange;
+use kv_api::mvcc::Rejection;
 use kv_api::mvcc::{Event, EventQuery};
 use tokio::sync::Notify;
 
@@ -19,16 +20,17 @@ pub struct Subscription {
     source: Arc<Source>,
     id: u64,
     notify: Arc<Notify>,
+    page_bytes_max: usize,
 }
 
 impl Subscription {
-    pub(super) fn new(feed: Arc<Feed>, source: Arc<Source>) -> Subscription {
+    pub(super) fn new(feed: Arc<Feed>, source: Arc<Source>, page_bytes_max: usize) -> Subscription {
         let mut state = feed.lock();
         state.last_subscription += 1;
         let (id, notify) = (state.last_subscription, Arc::new(Notify::new()));
         state.queues.insert(id, Queue { turns: VecDeque::new(), notify: notify.clone(), wants_previous: false });
         drop(state);
-        Subscription { feed, source, id, notify }
+        Subscription { feed, source, id, notify, page_bytes_max }
     }
 
     /// Queues the watch if it has unsent events; otherwise parks it in the index.
@@ -37,7 +39,7 @@ impl Subscription {
         if cursor.with_previous && !std::mem::replace(&mut state.queue(self.id).wants_previous, true) {
             state.previous_wanted_by += 1;
         }
-        if cursor.may_be_compacted || cursor.next_revision < state.recent.next_revision() {
+        if cursor.may_be_compacted || state.recent.has_reached(cursor.next_revision) {
             state.enqueue(self.id, Turn { id, from_revision: cursor.next_revision });
         } else {
             state.waiting.insert(&cursor.keys, (self.id, id));
@@ -91,7 +93,8 @@ impl Subscription {
     /// Reads the next page of a watch. `select` converts each event in the watch's range, or returns `None` to skip it.
     ///
     /// # Errors
-    /// The errors of [`Reader::events`](crate::read::Reader::events).
+    /// The errors of [`Reader::events`](crate::read::Reader::events). A revision whose events exceed the memory for
+    /// watches counts as compacted, so that the client reads its keys again.
     pub async fn read<E>(&self, cursor: &Cursor, select: impl Fn(&Event) -> Option<E>) -> Result<Page<E>, Error> {
         let (recent, is_lagging) = {
             let recent = &self.feed.lock().recent;
@@ -108,19 +111,30 @@ impl Subscription {
     /// Reads a page from the state machine.
     async fn read_stored<E>(&self, cursor: &Cursor, select: impl Fn(&Event) -> Option<E>) -> Result<Page<E>, Error> {
         let _permit = self.source.lagging_reads.acquire().await;
-        let query = EventQuery {
+        let mut query = EventQuery {
             keys: cursor.keys.clone(),
             from_revision: cursor.next_revision,
+            changes_passed: 0,
             with_previous: cursor.with_previous,
             events_max: PAGE_EVENTS_MAX,
             bytes_max: PAGE_BYTES_MAX,
         };
-        let reader = &self.source.reader;
-        let read =
-            if cursor.may_be_compacted { reader.events(query).await? } else { reader.live_events(query).await? };
-        let mut page = Page::new(read.next_revision);
-        read.events.iter().for_each(|event| page.offer(event, cursor, &select));
-        Ok(page)
+        let (reader, mut page) = (&self.source.reader, Page::new(cursor.next_revision));
+        loop {
+            let read = match cursor.may_be_compacted {
+                true => reader.events(query.clone()).await?,
+                false => reader.live_events(query.clone()).await?,
+            };
+            read.events.iter().for_each(|event| page.offer(event, cursor, &select));
+            page.next_revision = read.next_revision;
+            if read.changes_passed == 0 {
+                return Ok(page);
+            }
+            if page.bytes() > self.page_bytes_max {
+                return Err(Error::Mvcc(Rejection::Compacted { first_revision: read.next_revision + 1 }));
+            }
+            (query.from_revision, query.changes_passed) = (read.next_revision, read.changes_passed);
+        }
     }
 
     /// Returns the feed's revision if all watches of the subscription have caught up with it.

@@ -75,6 +75,7 @@ impl Observer {
         let query = EventQuery {
             keys: self.leader.as_ref().map_or_else(|| self.queue.clone(), |(key, _)| KeyRange::key(key.clone())),
             from_revision: self.next_revision,
+            changes_passed: 0,
             with_previous: false,
             events_max: PAGE_EVENTS_MAX,
             bytes_max: PAGE_BYTES_MAX,

@@ -304,6 +304,12 @@ impl WatchStream {
         if is_backlog || events.is_empty() {
             return self.push(WatchResponse { events, ..self.response(id, next_revision - 1) }, allows_fragments);
         }
+        if let (Some(first), Some(last)) = (events.first().map(revision_of), events.last().map(revision_of))
+            && first == last
+        {
+            // A large revision is not copied.
+            return self.push(WatchResponse { events, ..self.response(id, last) }, allows_fragments);
+        }
         let mut events = events.into_iter();
         while let Some(revision) = events.as_slice().first().map(revision_of) {
             let count = events.as_slice().iter().take_while(|event| revision_of(event) == revision).count();

@@ -21,6 +21,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use consensus_api::TableBatch;
 use consensus_api::{
     AppliedMembership, AppliedState, Ballot, DigestTask, DuplicateFilter, EntryAction, LogId, LogIndex, Membership,
     Payload, Record, SharedEntry, StateMachine, StoreError, TableRead, TableWriter, Tables, WriteTask,
@@ -35,6 +36,7 @@ use crate::error::KvError;
 use crate::reader::KvReader;
 use crate::restore::restored_revision;
 use crate::sessions::{Sessions, session_store};
+use crate::state::history::flush;
 use crate::state::history::purge::Purge;
 use crate::state::history::retention::HistoryRetention;
 use crate::state::store::{Store, read_progress};
@@ -75,6 +77,8 @@ pub struct KvMachine {
     has_unwritten_auth: bool,
     /// The record of the last import, as the tables have it.
     import: Option<ImportRecord>,
+    /// What the next write must delete first; see [`flush::leftovers`].
+    leftovers: TableBatch,
     on_new_revision: RevisionCallback,
 }
 
@@ -119,8 +123,14 @@ impl KvMachine {
         let store = Store::open(tables, report)?;
         let sessions = session_store::load(&*store.tables, &store.read())?;
         let written_mvcc = store.read().mvcc.clone();
+        let import = ImportRecord::read(&*store.tables)?;
+        let end = store.read().change_log.next_number().max(import.as_ref().map_or(0, |import| import.numbers().end));
+        let leftovers = flush::leftovers(&*store.tables, end)?;
         Ok(KvMachine {
-            import: ImportRecord::read(&*store.tables)?,
+            import,
+            // A snapshot first writes what is unwritten, and so never has the leftovers.
+            unwritten_bytes: leftovers.changes.len(),
+            leftovers,
             written_mvcc,
             store: Arc::new(store),
             queued_bytes_max: 0,
@@ -129,7 +139,6 @@ impl KvMachine {
             written_membership: applied.membership.clone(),
             written_duplicates: applied.duplicates.clone(),
             applied,
-            unwritten_bytes: 0,
             unwritten_bytes_max: UNWRITTEN_BYTES_MAX,
             recent_bytes_max: RECENT_BYTES_MAX,
             has_unwritten_auth: false,
@@ -228,6 +237,12 @@ impl KvMachine {
             self.queue_write()?;
         }
         self.write_durably()
+    }
+
+    /// Makes the machine assume that each session or lease exists when a command first names it. Only a
+    /// [`salvage`](crate::salvage()) that has lost their records may use this, because it changes the results of commands.
+    pub fn assume_lost_sessions(&mut self) {
+        self.sessions.lock().named = Some(Default::default());
     }
 
     /// Returns a handle that reads the state while the machine applies entries.
@@ -413,6 +428,7 @@ impl StateMachine for KvMachine {
         self.written_duplicates = self.applied.duplicates.clone();
         self.written_mvcc = self.store.read().mvcc.clone();
         self.purge = None;
+        self.leftovers = TableBatch::default();
         self.unwritten_bytes = 0;
         (self.on_new_revision)(self.revision());
         self.applied()

@@ -87,9 +87,13 @@ pub(crate) fn read(
         return Ok(Changes::Compacted { first_revision: state.revision_from(0) });
     };
     drop(state);
-    // Only segments have a byte offset, so the walk begins at the start of the segment.
+    // Only segments and the ends of pages have a byte offset, so the walk begins at one of them.
+    let resumed =
+        (from.changes_read > 0).then(|| store.page_ends.get(range, from.revision, from.changes_read)).flatten();
+    let segment = resumed.unwrap_or(segment);
     let (history, mut numbers) = (History { store, may_block: true }, segment.number..end);
     let mut page = PageBuilder::new(range, from, limits, segment);
+    page.next.changes_read = resumed.map_or(0, |_| from.changes_read);
     let mut skipper = Skipper::new(&history, range);
     while page.stop.is_none() && !numbers.is_empty() {
         let (skipped, visit_end) = match page.reached.filter(|_| page.recent_changes < RECENT_CHANGES_MAX) {
@@ -103,6 +107,10 @@ pub(crate) fn read(
             if page.stop.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
         numbers.start = visited.start;
+    }
+    if matches!(page.stop, Some(Stop::Full { .. })) && page.next.changes_read > 0 {
+        let next = Segment { number: numbers.start, revision: page.next.revision, bytes_before: page.log_bytes };
+        store.page_ends.insert(range, page.next.changes_read, next);
     }
     page.finish(store, current)
 }

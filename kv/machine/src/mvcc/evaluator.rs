@@ -106,7 +106,7 @@ impl<'a, 's> Evaluator<'a, 's> {
         let outcome = match op {
             Op::Range(range) => self.range(&range),
             Op::Put(put) => self.put(put),
-            Op::DeleteRange(delete) => self.delete(&delete),
+            Op::DeleteRange(delete) => self.delete(delete),
             Op::Txn(txn) => self.txn(txn),
         }?;
         Ok(Reply { revision: self.view.revision + u64::from(self.overlay.has_staged()), outcome })
@@ -226,34 +226,26 @@ impl<'a, 's> Evaluator<'a, 's> {
         Ok(Outcome::Put { previous })
     }
 
-    fn delete(&mut self, delete: &DeleteRange) -> Result<Outcome, OpError> {
+    fn delete(&mut self, delete: DeleteRange) -> Result<Outcome, OpError> {
         self.overlay.index_staged();
-        let (mut keys, mut previous) = (Vec::new(), Vec::new());
+        let (mut deleted, mut previous) = (0, Vec::new());
         self.for_each(self.view, &delete.keys, &mut |key, item| {
-            keys.push((Bytes::copy_from_slice(key), item.meta().owner));
+            deleted += 1;
             if delete.returns_previous {
                 self.result.spend(charge_bytes(key, item.value_bytes()))?;
                 previous.push(ScanItem { key: Data(Bytes::copy_from_slice(key)), item: self.load(key, item)? });
             }
             Ok(())
         })?;
-        keys.sort_by(|one, other| one.0.cmp(&other.0));
+
         previous.sort_by(|one, other| one.key.0.cmp(&other.key.0));
-        let deleted = keys.len() as u64;
-        for (key, owner) in keys {
-            self.overlay.stage_delete(key, owner);
-        }
-        Ok(Outcome::DeleteRange { deleted, previous })
+        self.overlay.stage_delete_range(delete.keys, deleted);
+        Ok(Outcome::DeleteRange { deleted: deleted as u64, previous })
     }
 
     /// Visits the items of the view with the staged changes on top, in no particular order.
     fn for_each(&self, view: View, keys: &KeyRange, visit: Visit<'_>) -> Result<(), OpError> {
-        for (key, item) in self.overlay.staged_in(keys) {
-            self.work.spend(KEY_WORK_BYTES + key.len())?;
-            if let Some(item) = item {
-                visit(key, LazyItem::Loaded(item.clone()))?;
-            }
-        }
+        self.for_each_staged(keys, visit)?;
         let passed = view.for_each(self.store, keys, &mut |key, item| {
             if self.overlay.is_staged(key) {
                 return Ok(());
@@ -262,6 +254,25 @@ impl<'a, 's> Evaluator<'a, 's> {
             visit(key, item)
         })?;
         Ok(self.work.spend(CHANGE_WORK_BYTES * passed)?)
+    }
+
+    /// Visits the staged items. Every staged key is charged in key order, even if it is deleted: a rejection names the
+    /// work so far, and must be the same in every build of a cluster.
+    fn for_each_staged(&self, keys: &KeyRange, visit: Visit<'_>) -> Result<(), OpError> {
+        let mut staged = self.overlay.staged_in(keys).peekable();
+        let mut pass = |key: &[u8], item: Option<&Item>| {
+            self.work.spend(KEY_WORK_BYTES + key.len())?;
+            item.map_or(Ok(()), |item| visit(key, LazyItem::Loaded(item.clone())))
+        };
+        for part in self.overlay.deleted_parts(keys) {
+            self.view.for_each(self.store, &part, &mut |deleted, _| {
+                while let Some((key, item)) = staged.next_if(|(key, _)| key[..] < *deleted) {
+                    pass(key, item)?;
+                }
+                pass(deleted, staged.next_if(|(key, _)| key[..] == *deleted).and_then(|(_, item)| item))
+            })?;
+        }
+        staged.try_for_each(|(key, item)| pass(key, item))
     }
 
     fn load(&self, key: &[u8], item: LazyItem) -> Result<Item, OpError> {

@@ -1,7 +1,8 @@
-//! Reads pages of events for watches. Unlike the pages of [`changes`](super::changes), they contain whole revisions.
+//! Reads pages of events for watches. Unlike the pages of [`changes`](super::changes), they contain whole revisions,
+//! unless a revision has megabytes of events.
 
+use kv_api::Item;
 use kv_api::mvcc::{Event, EventPage, EventQuery, Rejection};
-use kv_api::{Item, Quantity};
 
 use super::OpError;
 use super::history::{History, Record};
@@ -12,8 +13,8 @@ use crate::state::store::ReadError;
 /// A page ends with the revision in which it has scanned this many changes, inside or outside its range.
 const PAGE_CHANGES: usize = 4096;
 const LAST_STEP_CHANGES: u64 = 32;
-/// The maximum size of the events of one revision. The previous items of a range delete may be the whole store.
-const REVISION_BYTES_MAX: usize = 256 << 20;
+/// A page ends within its only revision at this size. The previous items of a range delete may be the whole store.
+const PAGE_BYTES_MAX: usize = 2 << 20;
 
 /// Reads a page. Revisions before `compacted` are rejected, and the events at `compacted` have no previous items.
 pub(crate) fn read(history: &History<'_>, query: &EventQuery, compacted: u64) -> Result<EventPage, OpError> {
@@ -26,9 +27,9 @@ pub(crate) fn read(history: &History<'_>, query: &EventQuery, compacted: u64) ->
     drop(state);
     let mut events = Vec::new();
     if revision > current {
-        return Ok(EventPage { events, next_revision: revision });
+        return Ok(EventPage { events, next_revision: revision, changes_passed: 0 });
     }
-    let mut numbers = history.seek(revision)?..end;
+    let mut numbers = history.seek(revision)? + query.changes_passed..end;
     // `earlier` counts the events before `revision`.
     let (mut earlier, mut bytes, mut passed) = (0, 0, 0);
     let mut skipper = Skipper::new(history, &query.keys);
@@ -39,7 +40,7 @@ pub(crate) fn read(history: &History<'_>, query: &EventQuery, compacted: u64) ->
         // A page that has done its work only looks for the end of its revision.
         let (skipped, visit_end) = match passed < PAGE_CHANGES {
             true => skipper.skip(&mut numbers, revision)?,
-            false => (None, numbers.end.min(numbers.start + LAST_STEP_CHANGES)),
+            false => (None, numbers.end.min(numbers.start + LAST_STEP_CHANGES.max((passed - PAGE_CHANGES) as u64))),
         };
         if let Some(skipped) = skipped {
             passed += skipped.work;
@@ -60,17 +61,21 @@ pub(crate) fn read(history: &History<'_>, query: &EventQuery, compacted: u64) ->
             }
             passed += 1;
             let Some(record) = record else { continue };
+            if earlier == 0 && bytes > PAGE_BYTES_MAX {
+                let changes_passed = record.number - history.seek(revision)?;
+                return Ok(EventPage { events, next_revision: revision, changes_passed });
+            }
             let event = event_of(history, record, query.with_previous && revision > compacted)?;
             bytes += event_bytes(&event);
-            if earlier > 0 && (events.len() >= query.events_max || bytes > query.bytes_max.min(REVISION_BYTES_MAX)) {
+            if earlier > 0 && (events.len() >= query.events_max || bytes > query.bytes_max.min(PAGE_BYTES_MAX)) {
                 events.truncate(earlier);
-                return Ok(EventPage { events, next_revision: revision });
+                return Ok(EventPage { events, next_revision: revision, changes_passed: 0 });
             }
-            Rejection::check_size(Quantity::ResultBytes, bytes, REVISION_BYTES_MAX)?;
+
             events.push(event);
         }
     }
-    Ok(EventPage { events, next_revision: revision + 1 })
+    Ok(EventPage { events, next_revision: revision + 1, changes_passed: 0 })
 }
 
 fn event_of(history: &History<'_>, record: Record, with_previous: bool) -> Result<Event, OpError> {

@@ -17,6 +17,7 @@ use parking_lot::RwLockReadGuard;
 
 use super::OpError;
 use super::lazy_item::LazyItem;
+use crate::state::recent::RecentChange;
 use crate::state::store::{ReadError, Store};
 use crate::state::{IndexedItem, State};
 use crate::tables::block::scan_changes;
@@ -37,21 +38,21 @@ pub(super) struct Record {
 /// A change that is borrowed from memory or from the tables. A reader can skip it without copying anything.
 #[derive(Clone, Copy)]
 pub(super) enum ChangeRef<'a> {
-    Recent(&'a Change),
+    Recent(RecentChange<'a>),
     Stored(StoredChange<'a>),
 }
 
 impl<'a> ChangeRef<'a> {
     pub(super) fn revision(self) -> u64 {
         match self {
-            ChangeRef::Recent(change) => change.revision,
+            ChangeRef::Recent(change) => change.revision(),
             ChangeRef::Stored(change) => change.revision,
         }
     }
 
     pub(super) fn key(self) -> &'a [u8] {
         match self {
-            ChangeRef::Recent(change) => &change.key,
+            ChangeRef::Recent(change) => change.key(),
             ChangeRef::Stored(change) => change.key,
         }
     }
@@ -59,7 +60,7 @@ impl<'a> ChangeRef<'a> {
     /// Returns the length of the value, or zero for a deletion.
     pub(super) fn value_bytes(self) -> usize {
         match self {
-            ChangeRef::Recent(change) => change.item.as_ref().map_or(0, |item| item.value.len()),
+            ChangeRef::Recent(change) => change.item().map_or(0, |item| item.value.len()),
             ChangeRef::Stored(change) => change.value_bytes(),
         }
     }
@@ -67,7 +68,10 @@ impl<'a> ChangeRef<'a> {
     /// Copies the change. A long value stays in the tables until it is needed.
     pub(super) fn to_record(self, number: u64) -> Record {
         match self {
-            ChangeRef::Recent(change) => {
+            ChangeRef::Recent(RecentChange::Deletion { revision, key }) => {
+                Record { number, revision, key: Bytes::copy_from_slice(key), item: None }
+            }
+            ChangeRef::Recent(RecentChange::Put(change)) => {
                 let Change { revision, key, item } = change.clone();
                 Record { number, revision, key: key.0, item: item.map(LazyItem::Loaded) }
             }

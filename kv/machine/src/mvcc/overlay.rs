@@ -10,6 +10,7 @@ use twox_hash::XxHash3_64;
 
 use crate::error::KvError;
 use crate::sessions::Sessions;
+use crate::state::index::index_key::IndexKey;
 use crate::state::owner::Owner;
 use crate::state::scan::{Page, ScanLimits};
 use crate::state::store::Store;
@@ -59,14 +60,23 @@ impl Staged {
     }
 }
 
+/// The deletion of all keys of a range. It does not list the keys, because they may be a million.
+struct StagedRange {
+    keys: KeyRange,
+    count: usize,
+    /// The number of staged changes that precede it.
+    after: usize,
+}
+
 pub(crate) struct Overlay<'a> {
     store: &'a Store,
     /// The staged changes. A list is faster than a map here: nearly every command stages one key, and a transaction
     /// stages only its few operations. Ending a session stages more keys, but reads none of them. An mvcc command reads
     /// through `index`.
     staged: Vec<Staged>,
-    /// The position of each key's last change among the first `indexed` of `staged`.
-    index: BTreeMap<Bytes, usize>,
+    ranges: Vec<StagedRange>,
+    /// The position of each key's last change among the first `indexed` of `staged`, or `None` if a range has deleted it.
+    index: BTreeMap<Bytes, Option<usize>>,
     indexed: usize,
     /// The size of all changes that were kept.
     kept_bytes: usize,
@@ -74,7 +84,7 @@ pub(crate) struct Overlay<'a> {
 
 impl<'a> Overlay<'a> {
     pub(crate) fn new(store: &'a Store) -> Overlay<'a> {
-        Overlay { store, staged: Vec::new(), index: BTreeMap::new(), indexed: 0, kept_bytes: 0 }
+        Overlay { store, staged: Vec::new(), ranges: Vec::new(), index: BTreeMap::new(), indexed: 0, kept_bytes: 0 }
     }
 
     pub(crate) fn store(&self) -> &'a Store {
@@ -84,19 +94,34 @@ impl<'a> Overlay<'a> {
     /// Builds the index for [`Overlay::is_staged`] and [`Overlay::staged_in`]. A command pays for the index only if it
     /// reads after it has written.
     pub(crate) fn index_staged(&mut self) {
-        self.index.extend((self.indexed..self.staged.len()).map(|at| (self.staged[at].key.clone(), at)));
+        self.index.extend((self.indexed..self.staged.len()).map(|at| (self.staged[at].key.clone(), Some(at))));
         self.indexed = self.staged.len();
     }
 
     pub(crate) fn is_staged(&self, key: &[u8]) -> bool {
-        self.index.contains_key(key)
+        self.index.contains_key(key) || self.ranges.iter().any(|range| range.keys.contains(key))
     }
 
-    /// Returns the last staged change of each key in the range.
+    /// Returns the parts of `keys` that the staged ranges have deleted. The parts are disjoint, and in order.
+    pub(crate) fn deleted_parts(&self, keys: &KeyRange) -> Vec<KeyRange> {
+        let mut ranges = Vec::from_iter(self.ranges.iter().map(|range| &range.keys));
+        ranges.sort_unstable_by_key(|range| &range.start.0);
+        let (mut parts, mut from) = (Vec::new(), &keys.start.0);
+        for range in ranges {
+            let end = range.end.iter().chain(&keys.end).min_by_key(|end| &end.0);
+            parts.push(KeyRange { start: from.max(&range.start.0).clone().into(), end: end.cloned() });
+            let Some(end) = end else { break };
+            from = from.max(&end.0);
+        }
+        parts.retain(|part| !part.is_empty());
+        parts
+    }
+
+    /// Returns the last staged change of each key in the range, except for keys that only a staged range has changed.
     pub(crate) fn staged_in(&self, range: &KeyRange) -> impl Iterator<Item = (&Bytes, Option<&Item>)> {
         assert_eq!(self.indexed, self.staged.len(), "the staged changes are not indexed");
         let in_range = self.index.range::<Bytes, _>(&range.start.0..).take_while(|(key, _)| range.contains(key));
-        in_range.map(|(key, at)| (key, self.staged[*at].item.as_ref()))
+        in_range.map(|(key, at)| (key, at.and_then(|at| self.staged[at].item.as_ref())))
     }
 
     fn clear_index(&mut self) {
@@ -153,9 +178,18 @@ impl<'a> Overlay<'a> {
         self.staged.push(Staged { key, before: owner, item: None, value_hash: 0 });
     }
 
+    /// Stages the deletion of a range that has `count` keys, including the staged keys, which must be indexed.
+    pub(crate) fn stage_delete_range(&mut self, keys: KeyRange, count: usize) {
+        let staged = self.index.range_mut::<Bytes, _>(&keys.start.0..).take_while(|(key, _)| keys.contains(key));
+        staged.for_each(|(_, at)| *at = None);
+        if count > 0 {
+            self.ranges.push(StagedRange { keys, count, after: self.staged.len() });
+        }
+    }
+
     /// Returns whether the command has changed anything.
     pub(crate) fn has_staged(&self) -> bool {
-        !self.staged.is_empty()
+        !self.staged.is_empty() || !self.ranges.is_empty()
     }
 
     /// Returns the net change in the number of keys that the session owns.
@@ -166,12 +200,12 @@ impl<'a> Overlay<'a> {
 
     /// Keeps the changes of the command, which has succeeded at `revision`. Readers see all of them at once.
     pub(crate) fn keep_staged(&mut self, revision: u64, sessions: &mut Sessions) {
-        if self.staged.is_empty() {
+        if !self.has_staged() {
             return;
         }
         self.clear_index();
         let store = self.store;
-        if self.staged.len() > SHORT_WRITE_CHANGES_MAX {
+        if self.staged.len() + self.ranges.iter().map(|range| range.count).sum::<usize>() > SHORT_WRITE_CHANGES_MAX {
             store.write_long(|state| self.push_staged(state, revision, sessions));
         } else {
             self.push_staged(&mut store.write(), revision, sessions);
@@ -179,7 +213,11 @@ impl<'a> Overlay<'a> {
     }
 
     fn push_staged(&mut self, state: &mut State, revision: u64, sessions: &mut Sessions) {
-        for staged in self.staged.drain(..) {
+        let mut ranges = self.ranges.drain(..).peekable();
+        for (at, staged) in self.staged.drain(..).enumerate() {
+            while let Some(range) = ranges.next_if(|range| range.after == at) {
+                self.kept_bytes += delete_range(state, &range, revision, sessions);
+            }
             let (before, after) = (staged.before, staged.after());
             let Staged { key, item, value_hash, .. } = staged;
             self.kept_bytes += change_bytes(&key, item.as_ref().map_or(0, |item| item.value.len()));
@@ -193,6 +231,7 @@ impl<'a> Overlay<'a> {
             }
             state.push(Change { revision, key: key.into(), item }, value_hash);
         }
+        self.kept_bytes += ranges.map(|range| delete_range(state, &range, revision, sessions)).sum::<usize>();
     }
 
     pub(crate) fn kept_bytes(&self) -> usize {
@@ -202,6 +241,7 @@ impl<'a> Overlay<'a> {
     /// Discards the changes of the command, which was rejected.
     pub(crate) fn discard_staged(&mut self) {
         self.staged.clear();
+        self.ranges.clear();
         self.clear_index();
     }
 
@@ -212,4 +252,23 @@ impl<'a> Overlay<'a> {
         changed.sort_unstable_by_key(|(key, _)| *key);
         Ok(self.store.scan(range, limits, &changed)?.0)
     }
+}
+
+/// Deletes the keys of a range in their order, a few at a time. Returns the size of the changes.
+fn delete_range(state: &mut State, range: &StagedRange, revision: u64, sessions: &mut Sessions) -> usize {
+    const STEP_KEYS: usize = 256;
+    let (mut bytes, mut deleted, mut step) = (0, 0, Vec::new());
+    state.reserve_deletions(range.count);
+    for _ in 0..range.count.div_ceil(STEP_KEYS) {
+        step.extend(state.keys_created_since(&range.keys, 0).take(STEP_KEYS).map(IndexKey::new));
+        deleted += step.len();
+        for key in step.drain(..) {
+            bytes += change_bytes(key.as_bytes(), 0);
+            if let Some(owner) = state.push_deletion(revision, key.clone()) {
+                sessions.remove_key(owner, key.as_bytes());
+            }
+        }
+    }
+    assert_eq!(deleted, range.count, "a range has changed since its deletion was staged");
+    bytes
 }

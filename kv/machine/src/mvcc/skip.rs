@@ -11,8 +11,9 @@ use crate::state::store::ReadError;
 
 /// If more than one in this many changes of a part are wanted, reading all changes in order is cheaper.
 const CHANGES_PER_WANTED_MIN: usize = 16;
-/// Skipping this many changes counts as much work as visiting one.
-const SKIPPED_PER_VISIT: u64 = 16;
+/// Skipping this many bytes of a part counts as much work as visiting one change. So a page passes at most 2 MiB of
+/// parts, however long the keys are, and the next watch still finds these parts in memory.
+const SKIPPED_BYTES_PER_VISIT: usize = 512;
 
 /// Changes of other keys, which a watch has skipped.
 pub(super) struct Skipped {
@@ -63,7 +64,8 @@ impl<'a> Skipper<'a> {
         }
         numbers.start = others.end;
         // The cast is exact: a count within a part.
-        let work = (others.end - others.start).div_ceil(SKIPPED_PER_VISIT) as usize;
+        let part_bytes = part.memory_bytes() * (others.end - others.start) as usize / PART_CHANGES as usize;
+        let work = part_bytes.div_ceil(SKIPPED_BYTES_PER_VISIT);
         Ok((Some(Skipped { last_revision, bytes, work }), visit_end))
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range, RangeInclusive};
 
 use bytes::Bytes;
-use consensus_api::{LogId, Table, TableRead};
+use consensus_api::{AppliedMembership, LogId, Table, TableRead, codec};
 
 use crate::apply::machine::applied_state;
 use crate::error::KvError;
@@ -80,6 +80,19 @@ impl<'a> Readable<'a> {
             }
         }
         copy
+    }
+
+    /// Makes up the state that belongs to the readable blocks. Returns whether any block is unreadable too.
+    pub(super) fn assume_base(&mut self, position: LogId, members: &AppliedMembership) -> Result<bool, KvError> {
+        let (changes, revision) =
+            (self.blocks.last().map_or(0, |it| it.last), self.revisions.last().map_or(0, |it| it.1));
+        let records = [(MEMBERS_KEY, codec::encode(members)?), (POSITION_KEY, codec::encode(&position)?)];
+        let users = self.tables.get(META, AUTH_KEY).ok().flatten().map(|value| (AUTH_KEY, value));
+        let meta =
+            records.into_iter().chain(users).map(|(key, value)| (META, Bytes::from_static(key), value)).collect();
+        let progress = Progress { index: position.index, changes, revision, ..Progress::default() };
+        self.base = Some(Base { position, progress, meta, sessions: None });
+        Ok(!self.gaps.is_empty())
     }
 
     /// Reads blocks, and removes their keys from `keys`.

@@ -239,7 +239,7 @@ impl Leases {
         is_new
     }
 
-    pub(crate) fn remove_key(&mut self, id: LeaseId, key: &Bytes) {
+    pub(crate) fn remove_key(&mut self, id: LeaseId, key: &[u8]) {
         if let Some(lease) = self.granted.get_mut(&id)
             && lease.keys.remove(key)
         {

@@ -120,6 +120,8 @@ pub(crate) struct Sessions {
     pub(crate) modified: ModifiedRecords,
     /// The leases, which also own keys. A session request can never address a lease.
     pub(crate) leases: Leases,
+    /// During a salvage without the stored sessions: the owners that the log has named so far.
+    pub(crate) named: Option<BTreeSet<SessionId>>,
 }
 
 impl Sessions {
@@ -130,6 +132,24 @@ impl Sessions {
         let session = Session { head, replies: ReplyWindow::default(), reply_bytes: 0, keys: BTreeSet::new() };
         let before = self.open.insert(id, session);
         assert!(before.is_none(), "session {id} was opened twice");
+    }
+
+    /// During a salvage without the stored sessions, creates an owner that the log names without having created it.
+    pub(crate) fn assume(&mut self, owner: Owner, now: LogTime) {
+        if !self.named.as_mut().is_some_and(|named| named.insert(owner.to_stored())) {
+            return;
+        }
+        match owner {
+            Owner::Session(id) if self.open.contains_key(&id) => {}
+            Owner::Session(id) => {
+                self.insert(
+                    id,
+                    Head { client: IpAddr::from([0; 4]), ttl_ms: SESSION_TTL_MS_MAX, acked_below: 1, last_active: now },
+                );
+                self.modified.heads.insert(id);
+            }
+            Owner::Lease(id) => drop(self.leases.grant(id, u64::MAX, None, now)),
+        }
     }
 
     /// Restores a reply from the table. Returns false if its session is not open, or has the reply already.
@@ -283,7 +303,7 @@ impl Sessions {
     }
 
     /// Detaches a key from its owner, if the owner still exists.
-    pub(crate) fn remove_key(&mut self, owner: Owner, key: &Bytes) {
+    pub(crate) fn remove_key(&mut self, owner: Owner, key: &[u8]) {
         match owner {
             Owner::Session(id) => {
                 if let Some(session) = self.open.get_mut(&id) {

@@ -12,7 +12,7 @@ pub(crate) mod index;
 pub(crate) mod list_counts;
 mod load;
 pub(crate) mod owner;
-mod recent;
+pub(crate) mod recent;
 pub(crate) mod scan;
 pub(crate) mod store;
 mod summary;
@@ -36,7 +36,7 @@ use self::index::Index;
 use self::index::index_key::IndexKey;
 use self::load::{Loader, ScannedChange};
 use self::owner::Owner;
-use self::recent::{Chunk, Recent};
+use self::recent::{Chunk, Recent, RecentChange};
 use crate::auth::AuthState;
 use crate::error::KvError;
 use crate::tables::block::Footprint;
@@ -199,7 +199,10 @@ impl State {
                 restored.push(number, key, indexed);
             } else {
                 restored.move_into(&mut state);
-                state.log(revision, key.as_bytes(), indexed);
+                match indexed {
+                    Some(indexed) => state.log_put(revision, key.as_bytes(), indexed),
+                    None => drop(state.log_deletion(revision, key)),
+                }
             }
         })?;
         restored.move_into(&mut state);
@@ -252,24 +255,49 @@ impl State {
     /// Makes a change visible. The caller hashes the value, before it locks the state.
     pub(crate) fn push(&mut self, change: Change, value_hash: u64) {
         let Change { revision, key, item } = &change;
-        let number = self.change_log.next_number();
-        let indexed = item.as_ref().map(|item| IndexedItem::new(number, key, item, value_hash, item.value.len()));
-        let bytes = self.log(*revision, key, indexed);
+        let Some(item) = item else {
+            self.push_deletion(*revision, IndexKey::new(key));
+            return;
+        };
+        let (number, bytes) = (self.change_log.next_number(), change_bytes(key, item.value.len()));
+        self.log_put(*revision, key, IndexedItem::new(number, key, item, value_hash, item.value.len()));
         self.revision = *revision;
-        self.recent.push(change, bytes);
+        self.recent.push_put(change, bytes);
     }
 
-    /// Adds a change to the log and its item to the index. Returns the size of the change.
-    fn log(&mut self, revision: u64, key: &[u8], indexed: Option<IndexedItem>) -> usize {
-        let value_bytes = indexed.as_ref().map_or(0, IndexedItem::value_bytes);
-        let (bytes, footprint) = (change_bytes(key, value_bytes), Footprint::of(key, value_bytes));
-        let kind = if indexed.is_some() { Kind::Put(footprint) } else { Kind::Deletion(footprint) };
-        if indexed.is_none() {
-            self.record_deletion(key);
+    /// Prepares for this many deletions, so that no large list is copied as it grows.
+    pub(crate) fn reserve_deletions(&mut self, count: usize) {
+        self.recent.reserve(count);
+        self.deletions.reserve(count);
+    }
+
+    /// Deletes a key, and returns its owner. The history keeps one copy of the key, in place of the index's copy.
+    pub(crate) fn push_deletion(&mut self, revision: u64, key: IndexKey) -> Option<Owner> {
+        self.revision = revision;
+        self.recent.push_deletion(revision, key.clone());
+        self.log_deletion(revision, key)?.owner
+    }
+
+    /// Adds a put to the log, and its item to the index.
+    fn log_put(&mut self, revision: u64, key: &[u8], indexed: IndexedItem) {
+        let (bytes, footprint) = (change_bytes(key, indexed.value_bytes()), Footprint::of(key, indexed.value_bytes()));
+        let replaced = self.replace(key, Some(indexed)).map(|before| before.replaced(key));
+        self.change_log.push(revision, bytes, Kind::Put(footprint), replaced);
+    }
+
+    /// Adds a deletion to the log, and returns the item that it removes from the index.
+    fn log_deletion(&mut self, revision: u64, key: IndexKey) -> Option<IndexedItem> {
+        let (number, bytes) = (self.change_log.next_number(), key.as_bytes());
+        let before = self.replace(bytes, None);
+        let (kind, replaced) = (Kind::Deletion(Footprint::of(bytes, 0)), before.map(|before| before.replaced(bytes)));
+        self.change_log.push(revision, change_bytes(bytes, 0), kind, replaced);
+        match before.filter(|_| self.mvcc.is_some()) {
+            Some(IndexedItem { create_revision, .. }) => {
+                self.deletions.push(Deletion { key, number, create_revision }, self.change_log.previous_from());
+            }
+            None => self.deletions.skip(number),
         }
-        let replaced = self.replace(key, indexed);
-        self.change_log.push(revision, bytes, kind, replaced);
-        bytes
+        before
     }
 
     /// Evicts the history that the node need not keep, but no change from the number `keep_from` on.
@@ -294,18 +322,6 @@ impl State {
         self.change_log.end_bytes() - first.unwrap_or(self.change_log.start()).bytes_before
     }
 
-    /// Records that the next change deletes this key.
-    fn record_deletion(&mut self, key: &[u8]) {
-        let number = self.change_log.next_number();
-        match self.mvcc.as_ref().and_then(|_| self.items.get(key)).map(|item| item.create_revision) {
-            Some(create_revision) => {
-                let deletion = Deletion { key: IndexKey::new(key), number, create_revision };
-                self.deletions.push(deletion, self.change_log.previous_from());
-            }
-            None => self.deletions.skip(number),
-        }
-    }
-
     /// Adds an item to the hash and the size of all items.
     fn add_to_totals(&mut self, key: &[u8], indexed: &IndexedItem) {
         self.items_hash = self.items_hash.wrapping_add(indexed.hash);
@@ -313,7 +329,7 @@ impl State {
         self.owned_bytes += indexed.owned_bytes(key);
     }
 
-    fn replace(&mut self, key: &[u8], indexed: Option<IndexedItem>) -> Option<Replaced> {
+    fn replace(&mut self, key: &[u8], indexed: Option<IndexedItem>) -> Option<IndexedItem> {
         let before = match indexed {
             Some(indexed) => {
                 self.add_to_totals(key, &indexed);
@@ -324,7 +340,7 @@ impl State {
         self.items_hash = self.items_hash.wrapping_sub(before.hash);
         self.items_bytes -= change_bytes(key, before.value_bytes()) as u64;
         self.owned_bytes -= before.owned_bytes(key);
-        Some(before.replaced(key))
+        Some(before)
     }
 
     /// Makes the next lookups of these keys faster.
@@ -371,17 +387,17 @@ impl State {
 
     /// Returns the item if its change is recent. Otherwise, the item is in the tables.
     pub(crate) fn recent_item(&self, indexed: &IndexedItem) -> Option<&Item> {
-        self.recent_change(indexed.number)?.item.as_ref()
+        self.recent_change(indexed.number)?.item()
     }
 
-    pub(crate) fn recent_change(&self, number: u64) -> Option<&Change> {
+    pub(crate) fn recent_change(&self, number: u64) -> Option<RecentChange<'_>> {
         self.recent.get(number)
     }
 
     /// Returns the number and revision of the first recent change at or after `revision`, or else of the next change.
     pub(crate) fn seek_recent(&self, revision: u64) -> (u64, u64) {
         let number = self.recent.seek(revision);
-        (number, self.recent.get(number).map_or(self.revision + 1, |change| change.revision))
+        (number, self.recent.get(number).map_or(self.revision + 1, RecentChange::revision))
     }
 
     /// Returns the number of the first recent change.
@@ -406,7 +422,7 @@ impl State {
     /// Returns the changes that were made and the changes that were dropped since the last call.
     pub(crate) fn take_unwritten(&mut self) -> (Arc<Chunk>, Vec<Replaced>) {
         let chunk = self.recent.close_chunk();
-        let dropped = self.change_log.take_dropped(chunk.changes.len());
+        let dropped = self.change_log.take_dropped(chunk.len());
         (chunk, dropped)
     }
 

@@ -27,6 +27,7 @@ use super::value_cache::ValueCache;
 use super::write_queue::WriteQueue;
 use super::{IndexedItem, ReportProgress, State};
 use crate::error::KvError;
+use crate::state::history::page_ends::PageEnds;
 use crate::tables::read;
 use crate::tables::schema::{PROGRESS_KEY, Progress};
 
@@ -38,6 +39,7 @@ pub(crate) struct Store {
     pub(crate) writes: WriteQueue,
     pub(crate) values: ValueCache,
     pub(crate) sorted_keys: SortedKeys,
+    pub(crate) page_ends: PageEnds,
     pub(crate) list_counts: ListCounts,
     generation: AtomicU64,
     /// Whether a reload has failed, and has left the state without its keys.
@@ -84,6 +86,7 @@ impl Store {
             writes: WriteQueue::default(),
             values: ValueCache::default(),
             sorted_keys: SortedKeys::default(),
+            page_ends: PageEnds::default(),
             list_counts: ListCounts::default(),
             generation: AtomicU64::new(0),
             lacks_index: AtomicBool::new(false),

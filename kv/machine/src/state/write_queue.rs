@@ -6,7 +6,7 @@
 //!      └── waits while the queue is full
 //! ```
 //!
-//! Each write becomes one batch, in order, so the tables are always the state at some applied index. The table writer
+//! Each write takes effect at once, in order, so the tables are always the state at some applied index. The table writer
 //! has a thread of its own once a replica runs it. Until then, a thread that waits for a write does the work itself.
 
 use std::collections::VecDeque;
@@ -145,7 +145,12 @@ impl Store {
         if queue.end.is_none() && !queue.is_idle() {
             let write = queue.writes.pop_front();
             drop(queue);
-            writer.prepared = Some(writer.flusher.prepare(self, write)?);
+            let delay = write.as_ref().filter(|write| write.is_large()).and_then(|_| self.tables.delay_snapshots());
+            let prepared = writer.flusher.prepare(self, write, delay.is_some())?;
+            match delay {
+                Some(_) => self.write_prepared(prepared)?,
+                None => writer.prepared = Some(prepared),
+            }
         }
         Ok(())
     }

@@ -157,7 +157,14 @@ fn older_revisions_are_compacted_and_later_writes_continue_the_versions() {
     assert_eq!(kv.put("a", "next"), Reply::Written { version: 4, revision: REVISION + 1 });
     let reader = kv.restart().reader();
     let events = |from_revision| {
-        let query = EventQuery { keys: all_keys(), from_revision, with_previous: true, events_max: 9, bytes_max: 9999 };
+        let query = EventQuery {
+            keys: all_keys(),
+            from_revision,
+            changes_passed: 0,
+            with_previous: true,
+            events_max: 9,
+            bytes_max: 9999,
+        };
         reader.events(&query).unwrap()
     };
     assert_eq!(events(800).err(), Some(Rejection::Compacted { first_revision: REVISION }));

@@ -76,8 +76,14 @@ fn a_revoke_deletes_the_keys_in_order_at_one_revision() {
     let from_revision = kv.machine.revision() + 1;
     let reply = mvcc::Reply { revision: from_revision, outcome: Outcome::Done };
     assert_eq!(kv.run(revoke(1)), Reply::Mvcc(Box::new(Ok(reply))));
-    let query =
-        EventQuery { keys: KeyRange::default(), from_revision, with_previous: false, events_max: 9, bytes_max: 9999 };
+    let query = EventQuery {
+        keys: KeyRange::default(),
+        from_revision,
+        changes_passed: 0,
+        with_previous: false,
+        events_max: 9,
+        bytes_max: 9999,
+    };
     let changes = kv.reader().events(&query).unwrap().unwrap().events.into_iter().map(|event| event.change);
     let changes: Vec<_> = changes.map(|change| (change.revision, change.key, change.item)).collect();
     assert_eq!(changes, ["a", "b", "c"].map(|key| (from_revision, data(key), None)));
@@ -102,8 +108,14 @@ fn leases_with_equal_deadlines_expire_in_the_order_of_their_unsigned_ids() {
     run_at(&mut kv, 0, ids.into_iter().flat_map(|id| [grant(id, 10), attach(id, [id])]));
     let from_revision = kv.machine.revision() + 1;
     run_at(&mut kv, 10_001, [expire(1, 10_001)]);
-    let query =
-        EventQuery { keys: KeyRange::default(), from_revision, with_previous: false, events_max: 9, bytes_max: 9999 };
+    let query = EventQuery {
+        keys: KeyRange::default(),
+        from_revision,
+        changes_passed: 0,
+        with_previous: false,
+        events_max: 9,
+        bytes_max: 9999,
+    };
     let events = kv.reader().events(&query).unwrap().unwrap().events;
     let deleted: Vec<_> = events.into_iter().map(|event| event.change.key).collect();
     assert_eq!(deleted, [1, 2, i64::MIN, -1].map(|id| data(&id.to_string())));

@@ -5,11 +5,12 @@ use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 use consensus_api::{SeededRandom, StateMachine, StoreError, Table, TableRead, Visit};
+use kv_machine::Expect;
 use kv_machine::schema::{CHANGES, META, SESSIONS, VALUES};
 use kv_machine::{Salvaged, salvage};
 use memory::MemoryTables;
 
-use crate::test_kv::TestKv;
+use crate::test_kv::{TestKv, append, tag};
 
 const ALL: Range<u64> = 0..u64::MAX;
 
@@ -118,4 +119,19 @@ fn lost_values_and_sessions_are_named_and_lost_users_end_the_salvage() {
     }
     assert!(salvaged(&[Damaged(&kv, SESSIONS, ALL)], false).unwrap().0.lacks_sessions);
     assert!(salvaged(&[Damaged(&kv, META, ALL)], false).is_none());
+}
+
+#[test]
+fn the_log_is_applied_once_although_its_sessions_are_lost() {
+    let (mut kv, _) = replica(10, 64 << 20);
+    kv.open(1, 60_000);
+    kv.machine.write_tables().unwrap();
+    let (report, mut result) = salvaged(&[Damaged(&kv, SESSIONS, ALL)], true).unwrap();
+    assert!(report.lacks_sessions);
+    result.machine.assume_lost_sessions();
+    result.sessions = kv.sessions.clone();
+    for (number, suffix) in [(7, "a"), (7, "a"), (8, "b")] {
+        result.request(tag(1, number, 7), append("late", suffix, Expect::Any));
+    }
+    assert_eq!(result.value("late"), Some("ab".into()));
 }

@@ -51,8 +51,8 @@ fn failure(error: impl Into<Error>) -> Failure {
 /// Spawns a task that serves the port until `stop` completes. The task then stops reading requests, and waits up to
 /// five seconds for the requests in progress.
 ///
-/// Requests run on the port's threads. Watches run on `watch_runtime`, because the feed handles a whole revision at
-/// once, and a range delete may have half a million events.
+/// Requests run on the port's threads. Watches run on `watch_runtime`, because the feed handles thousands of events
+/// at once.
 pub fn spawn(
     listener: Arc<Listener>,
     service: Arc<Service>,

@@ -72,6 +72,7 @@ impl Executor<'_> {
 
     /// Ends a lease and deletes its keys in their order, all at one revision.
     pub(super) fn end_lease(&mut self, lease: LeaseId) {
+        self.sessions.assume(Owner::Lease(lease), self.now);
         let keys = self.sessions.leases.end(lease);
         self.ended_records += 1 + keys.len();
         for key in keys {

@@ -161,6 +161,7 @@ impl<'a> Executor<'a> {
 
     /// Ends a session and deletes its ephemeral keys, all at one revision.
     fn end_session(&mut self, session: SessionId) {
+        self.sessions.assume(Owner::Session(session), self.now);
         let keys = self.sessions.keys_of(session);
         let records = 1 + keys.len();
         for key in keys {
@@ -212,6 +213,7 @@ impl<'a> Executor<'a> {
     }
 
     fn close(&mut self, session: SessionId) -> Result<Reply, KvError> {
+        self.sessions.assume(Owner::Session(session), self.now);
         let existed = self.sessions.open.contains_key(&session);
         if existed && !self.may_end_session() {
             return Ok(Reply::SessionFull { limit: SessionLimit::Entry });
@@ -224,6 +226,7 @@ impl<'a> Executor<'a> {
 
     /// Executes the command, unless it is a duplicate or the session rejects it.
     fn execute_once(&mut self, command: Command, tag: &SessionTag) -> Result<Reply, KvError> {
+        self.sessions.assume(Owner::Session(tag.session), self.now);
         if self.rejects_duplicates && self.sessions.has_reply(tag) {
             return Ok(Reply::SessionFull { limit: SessionLimit::Entry });
         }

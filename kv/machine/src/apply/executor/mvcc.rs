@@ -9,6 +9,7 @@ use kv_api::{BATCH_RESULT_BYTES_MAX, KvLimits, Quantity};
 use super::{ExecuteError, Executor};
 use crate::error::KvError;
 use crate::mvcc::{Evaluator, OpError, check_revision};
+use crate::state::owner::Owner;
 use crate::state::store::ReadError;
 
 impl From<Rejection> for ExecuteError {
@@ -38,6 +39,9 @@ impl Executor<'_> {
             (state.revision, self.revision) = (1, 1);
         }
         command.check(&KvLimits::APPLIED)?;
+        if let (Some(_), Command::Op(op) | Command::UserOp { op, .. }) = (&self.sessions.named, &command) {
+            op.leases().into_iter().for_each(|lease| self.sessions.assume(Owner::Lease(lease), self.now));
+        }
         let outcome = match command {
             Command::Op(op) => return self.stage_op(op),
             Command::Compact { revision } => self.compact(revision)?,

@@ -102,6 +102,7 @@ impl KvMachine {
         self.add_applied_state(&mut records)?;
         Ok(QueuedWrite {
             bytes: std::mem::take(&mut self.unwritten_bytes).max(ENTRY_BYTES) + size_of_val(&dropped[..]),
+            leftovers: std::mem::take(&mut self.leftovers),
             import,
             changes,
             dropped,

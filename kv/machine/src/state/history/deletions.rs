@@ -8,8 +8,10 @@ use std::collections::VecDeque;
 
 use kv_api::KeyRange;
 
-use crate::state::index::counted_tree::{CountedTree, tree_bytes};
 use crate::state::index::index_key::IndexKey;
+
+/// A run is split at this length. Unit tests use short runs to get many of them.
+const RUN_LENGTH_MAX: usize = if cfg!(test) { 8 } else { 512 };
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Deletion {
@@ -21,32 +23,32 @@ pub(crate) struct Deletion {
 }
 
 impl Deletion {
-    /// Returns the approximate memory use: a slot in the queue with spare capacity, and an entry in the tree.
+    /// Returns the approximate memory use: the key, and a slot in the queue and in a run, both with spare capacity.
     fn memory_bytes(&self) -> usize {
-        let key = self.key.as_bytes();
-        2 * size_of::<Deletion>() + IndexKey::heap_bytes(key) + tree_bytes(1, tree_key(key, 0).len())
+        2 * (size_of::<Deletion>() + size_of::<u64>()) + IndexKey::heap_bytes(self.key.as_bytes())
     }
 }
 
-/// Returns the key in the tree for a deletion that has `earlier` deletions before it. These keys sort by the deleted
-/// key, and then by age: two zero bytes end the deleted key, in which 255 follows each zero byte.
-fn tree_key(key: &[u8], earlier: u64) -> Vec<u8> {
-    let mut escaped = Vec::with_capacity(key.len() + 2 + size_of::<u64>());
-    for part in key.split_inclusive(|byte| *byte == 0) {
-        escaped.extend_from_slice(part);
-        if part.ends_with(&[0]) {
-            escaped.push(255);
-        }
+/// Deletions that are neighbours in the order of their keys and then of their numbers. Each is given by its *position*,
+/// the number of deletions before it, so that no key is stored twice.
+#[derive(Debug)]
+struct Run {
+    positions: Vec<u64>,
+    /// No position of the run is higher.
+    newest: u64,
+}
+
+impl Run {
+    fn new(mut positions: Vec<u64>) -> Run {
+        positions.shrink_to_fit();
+        Run { newest: positions.iter().copied().max().unwrap_or(0), positions }
     }
-    escaped.extend_from_slice(&[0, 0]);
-    escaped.extend_from_slice(&earlier.to_be_bytes());
-    escaped
 }
 
 #[derive(Debug)]
 pub(crate) struct Deletions {
-    /// The [`tree_key`] of each deletion, without a value. The stamp of a deletion is its number.
-    by_key: CountedTree,
+    /// No run is empty.
+    by_key: Vec<Run>,
     by_number: VecDeque<Deletion>,
     /// The number of deletions that have left `by_number`.
     forgotten: u64,
@@ -57,7 +59,7 @@ pub(crate) struct Deletions {
 impl Deletions {
     /// Creates an empty set that will get all deletions from the change `number` on.
     pub(in crate::state) fn starting_at(number: u64) -> Deletions {
-        let (by_key, by_number) = (CountedTree::default(), VecDeque::new());
+        let (by_key, by_number) = (Vec::new(), VecDeque::new());
         Deletions { by_key, by_number, forgotten: 0, complete_from: number, bytes: 0 }
     }
 
@@ -71,11 +73,14 @@ impl Deletions {
         self.bytes
     }
 
+    pub(in crate::state) fn reserve(&mut self, count: usize) {
+        self.by_number.reserve(count);
+    }
+
     /// Adds the newest deletion. The deletions before the change `needed_from` may be forgotten.
     pub(in crate::state) fn push(&mut self, deletion: Deletion, needed_from: u64) {
         self.bytes += deletion.memory_bytes();
-        let earlier = self.forgotten + self.by_number.len() as u64;
-        self.by_key.insert(&tree_key(deletion.key.as_bytes(), earlier), &[], deletion.number);
+        self.insert(&deletion, self.forgotten + self.by_number.len() as u64);
         self.by_number.push_back(deletion);
         // Forget old deletions faster than new deletions arrive.
         self.forget_before(needed_from, 2);
@@ -100,28 +105,66 @@ impl Deletions {
     /// Forgets the oldest deletion if its number is below `end`. Returns whether there was such a deletion.
     fn forget_oldest_before(&mut self, end: u64) -> bool {
         let is_before = self.by_number.front().is_some_and(|oldest| oldest.number < end);
-        if is_before && let Some(oldest) = self.by_number.pop_front() {
-            self.by_key.remove(&tree_key(oldest.key.as_bytes(), self.forgotten));
+        if !is_before {
+            return false;
+        }
+        self.remove_oldest();
+        if let Some(oldest) = self.by_number.pop_front() {
             self.forgotten += 1;
             self.bytes -= oldest.memory_bytes();
             self.complete_from = self.complete_from.max(oldest.number + 1);
         }
-        is_before
+        true
     }
 
-    /// Iterates in key order over the deletions in a range from the change `number` on. The iterator may also yield
-    /// earlier deletions of neighbouring keys.
+    /// Iterates in key order over the deletions in a range from the change `number` on.
     pub(crate) fn since<'a>(&'a self, range: &'a KeyRange, number: u64) -> impl Iterator<Item = &'a Deletion> {
-        let entries = self.by_key.iter_from(&tree_key(&range.start[..], 0), number);
-        let from_start = entries.map(move |(key, _)| self.deletion_of(key));
-        from_start.take_while(move |deletion| range.contains(deletion.key.as_bytes()))
+        let first = self.forgotten + self.by_number.partition_point(|deletion| deletion.number < number) as u64;
+        let (start, skipped) = self.search(|deletion| deletion.key.as_bytes() < &range.start[..]);
+        let (last, _) = self.search(|deletion| range.end.as_deref().is_none_or(|end| deletion.key.as_bytes() < end));
+        let runs =
+            self.by_key.iter().enumerate().take(last + 1).skip(start).filter(move |(_, run)| run.newest >= first);
+        let positions = runs.flat_map(move |(at, run)| &run.positions[if at == start { skipped } else { 0 }..]);
+        let wanted = positions.filter(move |position| **position >= first).map(|position| self.at(*position));
+        wanted.take_while(|deletion| range.contains(deletion.key.as_bytes()))
     }
 
-    /// Returns the deletion that a key of the tree stands for.
-    fn deletion_of(&self, key: &[u8]) -> &Deletion {
-        let Some(earlier) = key.last_chunk::<8>() else { unreachable!("a key of the tree ends with a number") };
+    /// Returns the deletion at a position.
+    fn at(&self, position: u64) -> &Deletion {
         // The cast is exact: an offset in memory.
-        &self.by_number[(u64::from_be_bytes(*earlier) - self.forgotten) as usize]
+        &self.by_number[(position - self.forgotten) as usize]
+    }
+
+    /// Returns the run, and the offset within it, right after the last deletion for which `is_before` holds.
+    fn search(&self, is_before: impl Fn(&Deletion) -> bool) -> (usize, usize) {
+        let is_before = |position: &u64| is_before(self.at(*position));
+        let at = self.by_key.partition_point(|run| is_before(&run.positions[0])).saturating_sub(1);
+        (at, self.by_key.get(at).map_or(0, |run| run.positions.partition_point(is_before)))
+    }
+
+    fn insert(&mut self, deletion: &Deletion, position: u64) {
+        let (at, offset) = self.search(|other| other.key <= deletion.key);
+        let Some(run) = self.by_key.get_mut(at) else { return self.by_key.push(Run::new(vec![position])) };
+        run.positions.insert(offset, position);
+        run.newest = position;
+        if run.positions.len() >= RUN_LENGTH_MAX {
+            let upper = Run::new(run.positions.split_off(RUN_LENGTH_MAX / 2));
+            *run = Run::new(std::mem::take(&mut run.positions));
+            self.by_key.insert(at + 1, upper);
+        }
+    }
+
+    /// Removes the oldest deletion from its run, and merges a short run into the previous run if both fit.
+    fn remove_oldest(&mut self) {
+        let (at, end) = self.search(|other| other <= &self.by_number[0]);
+        assert_eq!(self.by_key[at].positions.remove(end - 1), self.forgotten, "the deletions are not sorted");
+        let length = |at: usize| self.by_key[at].positions.len();
+        if length(at) == 0 {
+            self.by_key.remove(at);
+        } else if at > 0 && length(at - 1) + length(at) < RUN_LENGTH_MAX / 2 {
+            let short = self.by_key.remove(at);
+            self.by_key[at - 1] = Run::new([&self.by_key[at - 1].positions[..], &short.positions].concat());
+        }
     }
 }
 
@@ -149,8 +192,9 @@ mod tests {
                     expected.push(deletion);
                 }
             }
-            deletions.forget_before(needed_from, usize::MAX);
             expected.sort();
+            prop_assert!(deletions.since(&range, needed_from).eq(&expected));
+            deletions.forget_before(needed_from, usize::MAX);
             prop_assert_eq!(deletions.since(&range, 0).cloned().collect::<Vec<_>>(), expected);
         }
     }

@@ -1,27 +1,39 @@
 //! Builds the batches of the table writer: packs the new changes into [blocks](super::blocks), marks the changes that
 //! the [change log](super::change_log) has dropped, and rewrites blocks.
+//!
+//! The store copies a batch twice, so the changes of a large write go ahead in parts. Their numbers lie beyond the
+//! progress record until the last part, so recovery ignores them. After a crash, the first write [deletes](leftovers) them.
 
 use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use consensus_api::Tables;
 use consensus_api::{Table, TableBatch};
 
 use super::blocks::BlockEdit;
 use super::change_log::Replaced;
 use crate::error::KvError;
 use crate::state::recent::Chunk;
+use crate::state::recent::RecentChange;
 use crate::state::store::{ReadError, Store};
 use crate::tables::block::{self, Block, BlockWriter};
 use crate::tables::marks::Page;
+use crate::tables::read;
 use crate::tables::record::number_key;
+use crate::tables::record::{StoredChange, change_bytes};
 use crate::tables::schema::{CHANGES, Progress, VALUES};
 
 /// The maximum number of blocks that one batch rewrites for the budget. Queued writes wait meanwhile.
 const REWRITES_MAX: usize = 512;
 /// The maximum number of blocks that one batch rewrites for a purge.
 const PURGED_BLOCKS_MAX: usize = 128;
+/// A write of more than this size is made in parts, if the tables allow that.
+const LARGE_WRITE_BYTES: usize = 4 << 20;
+const PART_BYTES: usize = 1 << 20;
+
 /// A key that sorts before all changes. An LSM tree merges only files whose keys overlap, and new changes never
 /// overlap: unless some are replaced, each flush would leave another small file forever. Deleting this key periodically
 /// makes the files overlap. That happens after `MERGE_INTERVAL_BYTES` of writes, or after `MERGE_INTERVAL_FLUSHES`
@@ -32,6 +44,8 @@ const MERGE_INTERVAL_FLUSHES: u32 = 8;
 
 /// Everything that has changed between two applied indexes. The tables get it in one batch.
 pub(crate) struct QueuedWrite {
+    /// The [`leftovers`] of a crash.
+    pub(crate) leftovers: TableBatch,
     /// The records of an import. They precede the blocks, which may take their keys.
     pub(crate) import: TableBatch,
     pub(crate) changes: Arc<Chunk>,
@@ -50,6 +64,25 @@ pub(crate) struct QueuedWrite {
     pub(crate) ends_purge: bool,
     /// Whether `records` deletes all blocks. The directory still lists them until it is reloaded, so none may be rewritten.
     pub(crate) deletes_blocks: bool,
+}
+
+impl QueuedWrite {
+    /// Returns whether the write should be made in parts. The records of an import must be atomic with the progress.
+    pub(crate) fn is_large(&self) -> bool {
+        self.bytes > LARGE_WRITE_BYTES && self.import.changes.is_empty()
+    }
+}
+
+/// Returns the batch that deletes the changes from the number `first` on, which an interrupted write has left behind.
+pub(crate) fn leftovers(tables: &dyn Tables, first: u64) -> Result<TableBatch, KvError> {
+    let mut batch = TableBatch::default();
+    for table in [CHANGES, VALUES] {
+        read::scan(tables, table, &first.to_be_bytes(), None, |key, _| {
+            batch.delete(table, Bytes::copy_from_slice(key));
+            Ok(ControlFlow::Continue(()))
+        })?;
+    }
+    Ok(batch)
 }
 
 /// A batch that the directory of the blocks already reflects.
@@ -85,12 +118,19 @@ struct PurgedBlocks {
 }
 
 impl Flusher {
-    /// Builds the next batch from a write, if there is one, and from the rewrites that are due.
-    pub(crate) fn prepare(&mut self, store: &Store, mut write: Option<QueuedWrite>) -> Result<Prepared, KvError> {
+    /// Builds the next batch from a write, if there is one, and from the rewrites that are due. With `in_parts`,
+    /// most of the new changes are written at once instead.
+    pub(crate) fn prepare(
+        &mut self,
+        store: &Store,
+        mut write: Option<QueuedWrite>,
+        in_parts: bool,
+    ) -> Result<Prepared, KvError> {
         let mut batch = TableBatch::default();
         if let Some(write) = &mut write {
-            batch = std::mem::take(&mut write.import);
-            add_changes(store, write, &mut batch)?;
+            batch = std::mem::take(&mut write.leftovers);
+            batch.changes.append(&mut write.import.changes);
+            add_changes(store, write, in_parts, &mut batch)?;
             self.merge_files(write, &mut batch);
             self.history_bytes = write.history_bytes;
             if write.ends_purge {
@@ -154,14 +194,23 @@ impl Flusher {
 }
 
 /// Adds the new changes to the batch, and removes the dropped changes.
-fn add_changes(store: &Store, write: &mut QueuedWrite, batch: &mut TableBatch) -> Result<(), KvError> {
+fn add_changes(store: &Store, write: &mut QueuedWrite, in_parts: bool, batch: &mut TableBatch) -> Result<(), KvError> {
     let QueuedWrite { changes: chunk, dropped, .. } = write;
     dropped.sort_unstable_by_key(|change| change.number);
     let (in_tables, in_memory) = dropped.split_at(dropped.partition_point(|change| change.number < chunk.first));
-    let mut writer = BlockWriter::default();
-    for (number, change) in (chunk.first..).zip(&chunk.changes) {
-        if in_memory.binary_search_by_key(&number, |dropped| dropped.number).is_err() {
-            writer.put(batch, number, change);
+    let (mut writer, mut part_bytes) = (BlockWriter::default(), 0);
+    let is_kept = |number: &u64| in_memory.binary_search_by_key(number, |dropped| dropped.number).is_err();
+    for (number, change) in chunk.iter().filter(|(number, _)| is_kept(number)) {
+        if in_parts && part_bytes >= PART_BYTES {
+            store.tables.write(std::mem::take(batch)).map_err(KvError::Tables)?;
+            part_bytes = 0;
+        }
+        part_bytes += change_bytes(change.key(), change.item().map_or(0, |item| item.value.len()));
+        match change {
+            RecentChange::Put(change) => writer.put(batch, number, change),
+            RecentChange::Deletion { revision, key } => {
+                writer.put_stored(batch, number, &StoredChange { revision, key, item: None });
+            }
         }
     }
     let added = writer.finish(batch);

@@ -101,7 +101,7 @@ impl Part {
         revisions.is_some_and(|revisions| revisions >= PART_CHANGES)
     }
 
-    fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.keys.capacity() + self.changes.capacity() * size_of::<Listed>() + size_of_val(&self.sorted[..])
     }
 }

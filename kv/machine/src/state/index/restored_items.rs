@@ -100,7 +100,7 @@ mod tests {
                 let number = at as u64 + 1;
                 let indexed = indexed.map(|indexed| IndexedItem { number, ..indexed });
                 restored.push(number, IndexKey::new(key), indexed);
-                let replaced = applied.replace(key, indexed);
+                let replaced = applied.replace(key, indexed).map(|before| before.replaced(key));
                 let deletion = indexed.is_none().then_some(Replaced { number, footprint: Footprint::of(key, 0) });
                 replaced.into_iter().chain(deletion).for_each(|change| applied.change_log.restore_obsolete(change));
             }

@@ -140,6 +140,6 @@ fn a_large_range_is_deleted_at_one_revision() {
     let Outcome::Txn { replies, .. } = outcome else { panic!("{outcome:?}") };
     assert_eq!(replies[0].outcome, Outcome::DeleteRange { deleted: KEYS as u64, previous: vec![] });
     assert_eq!((pairs(&replies[1]).len(), revision, kv.reader().key_count()), (0, KEYS as u64 + 2, 0));
-    let events = kv.reader().events(&query(revision)).unwrap().unwrap().events;
+    let events = super::pages_of(&kv, query(revision)).concat();
     assert!(events.len() == KEYS && events.is_sorted_by_key(|event| &event.change.key.0));
 }

@@ -3,6 +3,7 @@
 mod compacted;
 mod history;
 mod lagging_watches;
+mod large_deletes;
 mod limits;
 mod lists;
 mod model;
@@ -11,7 +12,7 @@ mod replicas;
 mod retention;
 
 use consensus_api::{SnapshotStore, StateMachine};
-use kv_machine::mvcc::{Command, DeleteRange, EventQuery, Op, Outcome, Put, Range, Rejection, Reply, Txn};
+use kv_machine::mvcc::{Command, DeleteRange, Event, EventQuery, Op, Outcome, Put, Range, Rejection, Reply, Txn};
 use kv_machine::{KeyRange, ScanItem};
 
 use crate::snapshots::transfer_snapshot;
@@ -60,7 +61,25 @@ fn pairs_at(kv: &TestKv, revision: u64) -> Result<String, Rejection> {
 }
 
 fn query(from_revision: u64) -> EventQuery {
-    EventQuery { keys: all_keys(), from_revision, with_previous: true, events_max: 1000, bytes_max: 1 << 20 }
+    EventQuery {
+        keys: all_keys(),
+        from_revision,
+        changes_passed: 0,
+        with_previous: true,
+        events_max: 1000,
+        bytes_max: 1 << 20,
+    }
+}
+
+/// Reads the pages of the query's first revision.
+fn pages_of(kv: &TestKv, mut query: EventQuery) -> Vec<Vec<Event>> {
+    let (revision, mut pages) = (query.from_revision, Vec::new());
+    while query.from_revision == revision {
+        let page = kv.reader().events(&query).unwrap().unwrap();
+        (query.from_revision, query.changes_passed) = (page.next_revision, page.changes_passed);
+        pages.push(page.events);
+    }
+    pages
 }
 
 fn install_snapshot(from: &mut TestKv, to: &mut TestKv) {
