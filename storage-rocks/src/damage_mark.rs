@@ -1,7 +1,6 @@
 //! The mark on tables that are known to be damaged. A store with such tables opens with a placeholder, until they are
 //! [repaired](crate::repair).
 
-use std::io;
 use std::path::Path;
 
 use crate::error::StorageError;
@@ -37,7 +36,7 @@ pub(crate) fn open_tables(
         Ok(opened) => return Ok(opened),
         Err(error) => error,
     };
-    let Some(what) = error.damage().or_else(|| bad_manifest_name(&error)) else { return Err(error) };
+    let Some(what) = error.damage() else { return Err(error) };
     let (generations, placeholder) = Generations::open_placeholder(root, tables, memory_bytes)?;
     placeholder.damage.get_or_init(|| what);
     Ok((generations, placeholder))
@@ -68,11 +67,4 @@ impl Generation {
     pub(crate) fn check_undamaged(&self) -> Result<(), StorageError> {
         self.damage.get().map_or(Ok(()), |what| Err(StorageError::NeedsRepair { what: what.clone() }))
     }
-}
-
-/// Describes the damage if the error shows that the file `CURRENT` is empty, or contains no valid file name.
-fn bad_manifest_name(error: &StorageError) -> Option<String> {
-    let StorageError::Io { source, .. } = error else { return None };
-    let is_bad = matches!(source.kind(), io::ErrorKind::IsADirectory | io::ErrorKind::InvalidInput);
-    is_bad.then(|| "their file CURRENT names no manifest".to_owned())
 }

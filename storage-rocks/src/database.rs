@@ -1,5 +1,6 @@
 //! The log's RocksDB, which writes numbered batches one at a time. After a batch fails, no further batch is written.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use consensus_api::{LogCounter, LogIndex, Record, StoreId, codec};
@@ -113,6 +114,29 @@ impl Database {
             None | Some(0) => Ok(()),
             Some(_) => Err(wal::lost(path)),
         }
+    }
+
+    /// Reads the write-ahead log in `path`. If it is damaged, flushes the write buffers, which have the same batches, so
+    /// that the next start does not need it.
+    pub(crate) fn replace_damaged_wal(&self, path: &Path) -> Result<(), StorageError> {
+        let failed = || StorageError::io("read the write-ahead log in", path);
+        let between_batches = self.writer.lock();
+        // A flush may have deleted a file since it was listed.
+        let opened = wal::files(path).map_err(failed())?.into_iter().filter_map(|file| File::open(file).ok());
+        let files = Vec::from_iter(opened.filter_map(|file| Some((file.metadata().ok()?.len(), file))));
+        drop(between_batches);
+        for (length, file) in files {
+            if !crate::manifest_repair::is_intact(file, length).map_err(failed())? {
+                tracing::warn!("the write-ahead log is damaged, and is replaced from memory; check the disk");
+                let _flushing = self.allow_flushes();
+                let families = Vec::from_iter(self.db.cf_handle(settings::DEFAULT).into_iter().chain([self.entries()]));
+                return self
+                    .db
+                    .flush_cfs_opt(&families, &Default::default())
+                    .map_err(StorageError::rocks("flush the log"));
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn is_synced(&self) -> bool {

@@ -111,7 +111,7 @@ fn check_locked(path: &Path, outcome: Result<(), TryLockError>) -> Result<(), St
 /// Rejects a directory that has no log and contains files that do not belong to a store, and a store that has
 /// lost its log.
 pub(crate) fn check_contents(path: &Path) -> Result<(), StorageError> {
-    if path.join(LOG).join("CURRENT").exists() {
+    if has_log(path)? {
         return Ok(());
     }
     if path.join(LOCK).exists() && path.join(crate::snapshots::SNAPSHOTS).is_dir() {
@@ -126,4 +126,19 @@ pub(crate) fn check_contents(path: &Path) -> Result<(), StorageError> {
         }
     }
     Ok(())
+}
+
+/// Returns whether the log has its file `CURRENT`, or that file can be rebuilt.
+pub(crate) fn has_log(root: &Path) -> Result<bool, StorageError> {
+    let (log, record) = (root.join(LOG), root.join(LOG_MANIFEST_LENGTH));
+    Ok(log.join("CURRENT").exists() || crate::manifest_repair::name_for_lost_current(&log, Some(&record))?.is_some())
+}
+
+/// Fails if the lock file of an open store was removed. After a crash, the directory would look like a copy.
+pub(crate) fn check_lock_file(root: &Path) -> Result<(), StorageError> {
+    let path = root.join(LOCK);
+    match path.try_exists().map_err(StorageError::io("access", &path))? {
+        true => Ok(()),
+        false => Err(StorageError::MissingLockFile { path }),
+    }
 }

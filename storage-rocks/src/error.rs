@@ -61,7 +61,8 @@ pub enum StorageError {
     /// or acknowledged entries since then.
     #[error(
         "{path} is a copy that was made while the node ran or after it had crashed, so it may lack promises that the \
-         node has made since; start the original directory, or {}",
+         node has made since; start the original directory; if most nodes have only copies, recover a new cluster from \
+         one (docs/operations.md#if-the-majority-is-lost); otherwise {}",
         REPLACE_NODE
     )]
     UnsafeCopy {
@@ -177,6 +178,12 @@ pub enum StorageError {
         applied: LogIndex,
         /// The last entry of the log.
         last: LogIndex,
+    },
+    /// The lock file of an open store was removed.
+    #[error("{path} was removed while the node ran; restart the node, and never remove that file")]
+    MissingLockFile {
+        /// The lock file.
+        path: PathBuf,
     },
     /// The tables have data, but the log is blank.
     #[error("{path} has tables without their log; {}", REPLACE_NODE)]
@@ -393,6 +400,7 @@ impl StorageError {
         match self {
             StorageError::Rocks { source, .. } if is_damage(source) => Some(source.to_string()),
             StorageError::NeedsRepair { what } => Some(what.clone()),
+            StorageError::MissingLockFile { path } => Some(format!("{} is missing", path.display())),
             StorageError::IncompleteFile { path, what } => Some(format!("{} {what}", path.display())),
             StorageError::DamagedManifest { path } => Some(format!("{} is damaged", path.display())),
             StorageError::DamagedRecord { what, source } => Some(format!("{what} is damaged ({source})")),

@@ -239,6 +239,16 @@ impl Generations {
         Ok(())
     }
 
+    /// Writes the pointer again if its file is missing or damaged.
+    pub(crate) fn restore_pointer(&self) -> Result<(), StorageError> {
+        let pointer = self.pointer.lock();
+        if pointer.uncertain || read_pointer(&self.root).is_ok_and(|stored| stored == pointer.live) {
+            return Ok(());
+        }
+        tracing::warn!("the pointer to the tables is damaged, and is written again; check the disk");
+        files::write_note(&self.root.join(POINTER), &pointer.live)
+    }
+
     /// Removes the directory of a replaced generation once its last reader is done.
     pub(crate) fn retire(&self, old: &Generation) {
         assert_ne!(old.number, self.live().number, "the live tables are not removed");

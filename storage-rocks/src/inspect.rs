@@ -142,6 +142,15 @@ pub fn inspect(path: &Path, tables: &[&str], applied: ReadApplied) -> Result<Ins
     inspect_snapshots(&mut inspection, path);
     let log = ReadOnlyLog::open(path);
     let Some(log) = inspection.record_error(log) else { return Ok(inspection) };
+    inspect_opened_log(inspection, path, &log)
+}
+
+/// Adds the content of the log of the data directory `path`.
+pub(crate) fn inspect_opened_log(
+    mut inspection: Inspection,
+    path: &Path,
+    log: &ReadOnlyLog,
+) -> Result<Inspection, StorageError> {
     inspection.torn_batches = inspection.record_error(log.check());
     let mark = inspection.record_error(preflight::last_mark(&log.db));
     inspection.last_batch = mark.number;

@@ -146,7 +146,7 @@ impl Generation {
     /// Also checks the manifest, which open tables never read, but which each snapshot and the next start need.
     pub(crate) fn check_files_and_manifest(&self) -> Result<(), StorageError> {
         self.check_files()?;
-        crate::manifest_repair::check(self.path())
+        crate::manifest_repair::check(self.path(), None)
     }
 
     /// Returns a cursor at the first record of the tables.

@@ -24,12 +24,16 @@
 //! Damage before intact records is not left to RocksDB either: it mistakes a header of zeros for padding and skips the
 //! rest of the block without an error.
 //!
+//! The same note names the log's manifest, so it can also replace a missing or damaged file `CURRENT`.
+//!
 //! The format is defined in RocksDB's `db/log_format.h`, and is the same as for its write-ahead log. Checksums are
 //! masked CRC-32C (`util/crc32c.h`).
 
 use std::fs::{self, File};
+use std::io::Read;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -39,6 +43,9 @@ use crate::temporary::PrivateDirectory;
 
 const BLOCK_BYTES: usize = 32 << 10;
 const HEADER_BYTES: usize = 7;
+/// The manifest of an open database is damaged if it is incomplete this many times in a row, at this interval.
+const CHECKS_MAX: usize = 10;
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The types of a record's first part: full, first.
 const FIRST_PARTS: [u8; 2] = [1, 2];
 /// The types of a record's last part: full, last.
@@ -67,6 +74,10 @@ struct TornManifest {
 /// Returns [`StorageError::DamagedManifest`] if an intact record follows the damaged record, or if the damage begins
 /// before the length that must be kept.
 pub(crate) fn cut_off(directory: &Path, record: Option<&Path>) -> Result<(), StorageError> {
+    if let Some(name) = name_for_lost_current(directory, record)? {
+        tracing::warn!(path = %directory.display(), "rebuilding the file CURRENT");
+        files::replace(&directory.join("CURRENT"), format!("{name}\n").as_bytes())?;
+    }
     let Some(torn) = find_torn(directory, record)? else { return Ok(()) };
     let (path, bytes) = (torn.path, torn.bytes.len() - torn.complete);
     tracing::warn!(path = %path.display(), bytes, "truncated the torn last record of a manifest");
@@ -77,12 +88,60 @@ pub(crate) fn cut_off(directory: &Path, record: Option<&Path>) -> Result<(), Sto
     cut.map_err(StorageError::io("truncate the torn end of", path))
 }
 
-/// Checks the manifest of an open database, whose last record may just be being written.
+/// Checks the manifest of an open database, and the file that names it. `record` is as for [`cut_off`].
 ///
 /// # Errors
-/// Returns [`StorageError::DamagedManifest`] if an intact record follows a damaged record.
-pub(crate) fn check(directory: &Path) -> Result<(), StorageError> {
-    find_torn(directory, None).map(drop)
+/// Returns [`StorageError::DamagedManifest`] if the manifest is missing or has a damaged record.
+pub(crate) fn check(directory: &Path, record: Option<&Path>) -> Result<(), StorageError> {
+    let mut last = None;
+    for _ in 0..CHECKS_MAX {
+        let found = read_manifest(directory, record)?;
+        if found.as_ref().is_some_and(|(_, bytes)| !bytes.is_empty() && intact_bytes(bytes).0 == bytes.len()) {
+            return Ok(());
+        }
+        // RocksDB may just be appending a record, or starting a new manifest.
+        std::thread::sleep(CHECK_INTERVAL);
+        last = found;
+    }
+    Err(StorageError::DamagedManifest { path: directory.join(last.map_or("CURRENT".to_owned(), |(name, _)| name)) })
+}
+
+/// Returns whether the first `length` bytes of a file in this format are intact records.
+pub(crate) fn is_intact(mut file: File, mut length: u64) -> std::io::Result<bool> {
+    let mut block = Vec::new();
+    while length > 0 {
+        block.clear();
+        length -= file.by_ref().take(length.min(BLOCK_BYTES as u64)).read_to_end(&mut block)? as u64;
+        if block.is_empty() || intact_bytes(&block).1 < block.len() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Returns the name that belongs in the file `CURRENT` if that file is lost, and the recorded manifest is the only one.
+pub(crate) fn name_for_lost_current(directory: &Path, record: Option<&Path>) -> Result<Option<String>, StorageError> {
+    let Some(record) = record.filter(|_| directory.is_dir()) else { return Ok(None) };
+    if current_name(directory)?.is_some() {
+        return Ok(None);
+    }
+    let Some(SyncedLength { name, .. }) = files::read_note(record)? else { return Ok(None) };
+    let names =
+        fs::read_dir(directory).map_err(StorageError::io("list", directory))?.flatten().map(|it| it.file_name());
+    Ok(names.filter(|found| found.as_encoded_bytes().starts_with(b"MANIFEST-")).eq([name.as_str()]).then_some(name))
+}
+
+/// Returns the content of the file `CURRENT` if it names a manifest that exists.
+fn current_name(directory: &Path) -> Result<Option<String>, StorageError> {
+    let text = files::read_if_exists(&directory.join("CURRENT"))?.unwrap_or_default();
+    let name = str::from_utf8(&text).ok().and_then(|text| text.strip_suffix('\n'));
+    Ok(name.filter(|name| directory.join(name).is_file()).map(str::to_owned))
+}
+
+/// Returns the name and the content of the manifest.
+fn read_manifest(directory: &Path, record: Option<&Path>) -> Result<Option<(String, Vec<u8>)>, StorageError> {
+    let Some(name) = current_name(directory)?.or(name_for_lost_current(directory, record)?) else { return Ok(None) };
+    Ok(files::read_if_exists(&directory.join(&name))?.map(|bytes| (name, bytes)))
 }
 
 /// A read-only view of a closed database's files as they would be after [`cut_off`].
@@ -97,39 +156,49 @@ pub(crate) struct RepairedFiles {
 /// # Errors
 /// Fails like [`cut_off`].
 pub(crate) fn view_repaired(directory: &Path, record: Option<&Path>) -> Result<RepairedFiles, StorageError> {
-    let Some(torn) = find_torn(directory, record)? else {
+    let torn = find_torn(directory, record)?.map(|torn| (torn.path, torn.bytes[..torn.complete].to_vec()));
+    let current =
+        name_for_lost_current(directory, record)?.map(|name| ("CURRENT".into(), format!("{name}\n").into_bytes()));
+    let replaced: Vec<(PathBuf, Vec<u8>)> = torn.into_iter().chain(current).collect();
+    if replaced.is_empty() {
         return Ok(RepairedFiles { path: directory.to_owned(), _links: None });
-    };
+    }
+    let files = link_files(directory, |name| replaced.iter().all(|(file, _)| !file.ends_with(name)))?;
+    for (file, content) in replaced {
+        let file = files.path.join(file.file_name().unwrap_or_default());
+        fs::write(&file, content).map_err(StorageError::io("write", &file))?;
+    }
+    Ok(files)
+}
+
+/// Returns a temporary directory with links to those files of `directory` whose names are wanted.
+pub(crate) fn link_files(directory: &Path, is_wanted: impl Fn(&Path) -> bool) -> Result<RepairedFiles, StorageError> {
     let links = PrivateDirectory::new().map_err(StorageError::io("create a directory in", std::env::temp_dir()))?;
     let path = links.path().join("database");
     files::create_directory(&path)?;
     let original = directory.canonicalize().map_err(StorageError::io("access", directory))?;
     for item in fs::read_dir(&original).map_err(StorageError::io("list", &original))? {
         let name = item.map_err(StorageError::io("list", &original))?.file_name();
-        if torn.path.file_name() != Some(&name) {
+        if is_wanted(name.as_ref()) {
             symlink(original.join(&name), path.join(&name)).map_err(StorageError::io("create a link in", &path))?;
         }
     }
-    let manifest = path.join(torn.path.file_name().unwrap_or_default());
-    fs::write(&manifest, &torn.bytes[..torn.complete]).map_err(StorageError::io("write", &manifest))?;
+
     Ok(RepairedFiles { path, _links: Some(links) })
 }
 
 /// Records the length of the manifest in `directory` durably in the file `record`. Call it right after opening the
 /// database.
 pub(crate) fn record_length(directory: &Path, record: &Path) -> Result<(), StorageError> {
-    let Some(current) = files::read_if_exists(&directory.join("CURRENT"))? else { return Ok(()) };
-    let name = String::from_utf8_lossy(&current).trim_end().to_owned();
+    let Some(name) = current_name(directory)? else { return Ok(()) };
     let path = directory.join(&name);
     let bytes = fs::metadata(&path).map_err(StorageError::io("read the length of", path))?.len();
     files::write_note(record, &SyncedLength { name, bytes })
 }
 
 fn find_torn(directory: &Path, record: Option<&Path>) -> Result<Option<TornManifest>, StorageError> {
-    let Some(current) = files::read_if_exists(&directory.join("CURRENT"))? else { return Ok(None) };
-    let name = String::from_utf8_lossy(&current).trim_end().to_owned();
+    let Some((name, bytes)) = read_manifest(directory, record)? else { return Ok(None) };
     let path = directory.join(&name);
-    let Some(bytes) = files::read_if_exists(&path)? else { return Ok(None) };
     let (complete, intact) = intact_bytes(&bytes);
     let is_intact = complete == bytes.len();
     let synced = match record {

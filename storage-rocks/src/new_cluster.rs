@@ -46,6 +46,9 @@ impl RocksStore {
         snapshots::list(stored.retained.directory()?)?.iter().try_for_each(|path| files::remove(path))?;
         files::sync_directory(stored.retained.directory()?)?;
         self.save_peer_starts(&Default::default())?;
+        if self.log().database().last_run.is_none() {
+            files::remove(&self.path.join(crate::directory::LAST_RUN))?;
+        }
 
         ident.owner.node = node;
         let (log, base) = (self.log(), LogId { index: applied, ballot: Ballot::ZERO });

@@ -12,7 +12,7 @@ use rocksdb::DB;
 use crate::archive::Archive;
 use crate::directory;
 use crate::error::StorageError;
-use crate::manifest_repair::{RepairedFiles, view_repaired};
+use crate::manifest_repair::{RepairedFiles, link_files, view_repaired};
 use crate::record::{BATCH_KEY, BatchMark, decode};
 use crate::recovery_check::BatchSequence;
 use crate::settings;
@@ -33,7 +33,7 @@ impl ReadOnlyLog {
     /// log does not exist.
     pub(crate) fn open(root: &Path) -> Result<Option<ReadOnlyLog>, StorageError> {
         let path = root.join(directory::LOG);
-        if !exists(&path)? {
+        if !directory::has_log(root)? && !exists(&path)? {
             return Ok(None);
         }
         let files = view_repaired(&path, Some(&root.join(directory::LOG_MANIFEST_LENGTH)))?;
@@ -43,6 +43,17 @@ impl ReadOnlyLog {
         let db = DB::open_cf_for_read_only(&options, &files.path, &families, false)
             .map_err(StorageError::rocks("read the log"))?;
         Ok(Some(ReadOnlyLog { db, archive: Archive::open_to_read(&path)?, files, path }))
+    }
+
+    /// Opens a log whose manifest is lost, for a salvage. RocksDB builds a new manifest in a temporary directory.
+    pub(crate) fn open_without_manifest(root: &Path) -> Result<ReadOnlyLog, StorageError> {
+        let path = root.join(directory::LOG);
+        let has_data = |name: &Path| name.extension().is_some_and(|extension| extension == "sst" || extension == "log");
+        let (files, options) = (link_files(&path, has_data)?, rocksdb::Options::default());
+        DB::repair(&options, &files.path).map_err(StorageError::rocks("rebuild the log's manifest"))?;
+        let db = DB::open_cf_for_read_only(&options, &files.path, [settings::DEFAULT, settings::ENTRIES], false);
+        let db = db.map_err(StorageError::rocks("read the log"))?;
+        Ok(ReadOnlyLog { db, archive: Archive::open_to_read(&path)?, files, path })
     }
 
     /// Checks that no synced batch is missing. Returns how many torn batches would be discarded.
@@ -86,6 +97,21 @@ impl ReadOnlyLog {
             .map_err(StorageError::rocks("read the log's files"))?;
         Ok(last_mark(&db)?.number)
     }
+}
+
+/// Opens the SST files of a running log as a start would. The running database has read their indexes only once.
+pub(crate) fn check_sorted_files(root: &Path) -> Result<(), StorageError> {
+    let mut options = settings::log_read_only();
+    options.set_max_open_files(-1);
+    options.set_wal_dir(root);
+    let opened =
+        DB::open_cf_for_read_only(&options, root.join(directory::LOG), [settings::DEFAULT, settings::ENTRIES], false);
+    // The open also fails for lack of a write-ahead log, or if a compaction deletes a file meanwhile.
+    let is_damage = |error: &rocksdb::Error| {
+        error.as_ref().contains("checksum mismatch") && error.as_ref().contains(".sst")
+            || error.as_ref().contains("magic number")
+    };
+    opened.err().filter(is_damage).map_or(Ok(()), |error| Err(StorageError::rocks("read the log")(error)))
 }
 
 /// Creates sparse files with the names and lengths of a database's write-ahead log. RocksDB skips their zeros.

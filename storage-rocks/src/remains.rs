@@ -10,6 +10,7 @@ use consensus_api::{LogIndex, SharedEntry, StoreId, TableRead};
 use crate::directory;
 use crate::error::StorageError;
 use crate::generations::{Generation, generations_in};
+use crate::inspect::{Inspection, inspect_opened_log};
 use crate::log::LogReader;
 use crate::manifest_repair::{RepairedFiles, view_repaired};
 use crate::preflight::ReadOnlyLog;
@@ -41,7 +42,20 @@ impl Remains {
         let tables = generations_in(root)?.into_iter().chain(stored).filter_map(open).collect();
         let log = ReadOnlyLog::open(root).ok().flatten();
         let is_log_complete = log.as_ref().is_some_and(|log| log.check().is_ok());
+        let lacks_manifest = || crate::manifest_repair::check(&root.join(directory::LOG), None).is_err();
+        let log = log.or_else(|| lacks_manifest().then(|| ReadOnlyLog::open_without_manifest(root).ok())?);
         Ok(Remains { tables, log, is_log_complete, _lock: lock })
+    }
+
+    /// Adds the log to an [inspection](crate::inspect()) of the directory `root` that could not open it.
+    ///
+    /// # Errors
+    /// Fails if the directory has another format.
+    pub fn complete(&self, root: &Path, found: Inspection) -> Result<Inspection, StorageError> {
+        match self.log.as_ref().filter(|_| found.ident.is_none()) {
+            Some(log) => inspect_opened_log(found, root, log),
+            None => Ok(found),
+        }
     }
 
     /// Returns the tables and the snapshots whose manifests are readable.

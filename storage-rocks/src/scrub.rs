@@ -5,7 +5,7 @@
 //!                                   ──▶ checksums of each snapshot
 //! ```
 //!
-//! The scrub checks that the log's write-ahead log was not removed or emptied. Only a start reads all of it.
+//! A pass checks every file that the next start needs. It rewrites a damaged file whose content is still in memory.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -68,8 +68,13 @@ impl ScrubPass {
         let Some(stages) = &mut self.stages else {
             live.check_files_and_manifest().map_err(|error| live.note_damage(error))?;
             integrity::check_files(&log.database().db, &store.path.join(directory::LOG), &[DEFAULT, ENTRIES])?;
-            crate::manifest_repair::check(&store.path.join(directory::LOG))?;
+            let record = store.path.join(directory::LOG_MANIFEST_LENGTH);
+            crate::manifest_repair::check(&store.path.join(directory::LOG), Some(&record))?;
             log.database().check_wal(&store.path.join(directory::LOG))?;
+            log.database().replace_damaged_wal(&store.path.join(directory::LOG))?;
+            snapshots.generations.restore_pointer()?;
+            crate::preflight::check_sorted_files(&store.path)?;
+            directory::check_lock_file(&store.path)?;
             self.stages = Some(stages_of(store));
             return Ok(ScrubStep::Read(0));
         };

@@ -1,7 +1,7 @@
 //! The options of the two RocksDBs, and how they share the store's memory.
 //!
 //! ```text
-//!   log     write buffers 15/128, even while flushes lag · block cache 1/128
+//!   log     write buffers 15/128, even while flushes lag
 //!   tables  write buffers 1/2 · block cache 1/4
 //!   tables  1/8 for write buffers that exceed their budget while flushes lag
 //! ```
@@ -102,7 +102,9 @@ pub(crate) fn log_families(memory_bytes: usize) -> [ColumnFamilyDescriptor; 2] {
     marks.set_compression_type(DBCompressionType::None);
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_size(32 << 10);
-    blocks.set_block_cache(&Cache::new_lru_cache(memory_bytes / 128));
+    // A block is rarely read twice, and a cache would hide its damage from the scrub.
+    blocks.disable_cache();
+    marks.set_block_based_table_factory(&blocks);
     let mut entries = family(memory_bytes / 32);
     entries.set_max_write_buffer_number(LOG_BUFFERS_MAX);
     entries.set_disable_auto_compactions(true);

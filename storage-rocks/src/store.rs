@@ -44,6 +44,14 @@ pub struct StoreOptions<'a> {
 /// The identity and whether the cluster has users, which share a record.
 type StoredIdent = (StoreIdent, bool);
 
+/// What an open accepts, although it would usually be an error.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Tolerates {
+    Nothing,
+    DamagedTables,
+    UnsafeCopy,
+}
+
 /// A [`Store`] in a data directory. The directory stays locked until the store and all its parts are dropped.
 pub struct RocksStore {
     snapshots: Arc<RocksSnapshots>,
@@ -62,7 +70,21 @@ impl RocksStore {
     /// copy. The directory is then unchanged, with three exceptions: a torn last record of a RocksDB manifest is
     /// truncated, other users lose access, and the reserve is released if the disk is full.
     pub fn open(path: &Path, owner: StoreOwner, options: StoreOptions<'_>) -> Result<RocksStore, StorageError> {
-        RocksStore::open_with(path, owner, options, false)
+        RocksStore::open_with(path, owner, options, Tolerates::Nothing)
+    }
+
+    /// Works like [`open`](RocksStore::open), but also opens a copy of a running node's files. No node may run on the
+    /// result before [`begin_new_cluster`](RocksStore::begin_new_cluster): only the old cluster relies on the promises that a
+    /// copy may lack.
+    ///
+    /// # Errors
+    /// Fails like [`open`](RocksStore::open) for any other reason.
+    pub fn open_for_new_cluster(
+        path: &Path,
+        owner: StoreOwner,
+        options: StoreOptions<'_>,
+    ) -> Result<RocksStore, StorageError> {
+        RocksStore::open_with(path, owner, options, Tolerates::UnsafeCopy)
     }
 
     /// Works like [`open`](RocksStore::open), but also succeeds if only the tables are damaged. If
@@ -76,7 +98,7 @@ impl RocksStore {
         owner: StoreOwner,
         options: StoreOptions<'_>,
     ) -> Result<RocksStore, StorageError> {
-        let store = RocksStore::open_with(path, owner, options, true)?;
+        let store = RocksStore::open_with(path, owner, options, Tolerates::DamagedTables)?;
         store.check_log_reaches_damaged_tables(options)?;
         store.check_tables_reach_log();
         Ok(store)
@@ -86,10 +108,13 @@ impl RocksStore {
         path: &Path,
         owner: StoreOwner,
         options: StoreOptions<'_>,
-        accepts_damaged_tables: bool,
+        tolerates: Tolerates,
     ) -> Result<RocksStore, StorageError> {
         let lock = directory::lock(path)?;
-        last_run::check(path, &lock)?;
+        let is_copy = match last_run::check(path, &lock) {
+            Err(StorageError::UnsafeCopy { .. }) if tolerates == Tolerates::UnsafeCopy => true,
+            checked => checked.map(|()| false)?,
+        };
         let reserve = Mutex::new(Reserve::open(path, options.memory_bytes)?);
         let log_path = path.join(directory::LOG);
         let length_record = path.join(directory::LOG_MANIFEST_LENGTH);
@@ -99,7 +124,7 @@ impl RocksStore {
             None => (None, 0),
         };
         // Without an identity the log is lost too, and the node must not start as if it were new.
-        let (generations, tables) = match accepts_damaged_tables && ident.is_some() {
+        let (generations, tables) = match tolerates == Tolerates::DamagedTables && ident.is_some() {
             true => damage_mark::open_tables(path, options.tables, options.memory_bytes)?,
             false => Generations::open(path, options.tables, options.memory_bytes)?,
         };
@@ -116,7 +141,8 @@ impl RocksStore {
         database.enable_compactions()?;
         ident.boots += 1;
         write_ident(&database, &ident, has_users)?;
-        database.last_run = Some(LastRun::begin(path, &lock)?);
+        // A copy keeps the note of its original until it has left the cluster.
+        database.last_run = (!is_copy).then(|| LastRun::begin(path, &lock)).transpose()?;
         let log = Arc::new(RocksLog::open(database, ident.store)?);
         let tables = Arc::new(RocksTables::new(tables));
         if !tables.live().is_placeholder() {

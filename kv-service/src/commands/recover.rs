@@ -108,7 +108,7 @@ fn check_user(dir: &Path) -> Result<(), ServiceError> {
 fn recover(dir: &Path, ident: &StoreIdent, initial: InitialCluster, through: LogIndex) -> Result<(), ServiceError> {
     let memory_bytes = disk::MEMORY_BYTES_DEFAULT;
     let options = StoreOptions { sync: true, tables: &schema::TABLES, applied: read_applied, memory_bytes };
-    let store = RocksStore::open(dir, ident.owner, options).map_err(ServiceError::storage)?;
+    let store = RocksStore::open_for_new_cluster(dir, ident.owner, options).map_err(ServiceError::storage)?;
     // Recovering the log and opening the tables read everything, so damage is found before the store leaves its
     // cluster.
     store.log().recover(0).map_err(ServiceError::storage)?;

@@ -10,9 +10,13 @@ mod sources;
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use clap::Args;
-use consensus_api::{EngineName, LogIndex, NodeId, SnapshotStore, StateMachine, Store, StoreOwner, TableRead};
+use consensus_api::{
+    AppliedMembership, EngineName, LogIndex, Membership, NodeId, SnapshotStore, StateMachine, Store, StoreOwner,
+    TableRead,
+};
 use kv_cli::commands::output;
 use kv_machine::{KvError, KvMachine, Salvaged, count_keys, read_applied, schema};
 
@@ -77,11 +81,12 @@ fn write_backup(sources: &[Source<'_>], dir: &Path, out: &mut File) -> Result<Ve
     let log_continues = |index: LogIndex| {
         sources.iter().any(|source| source.read_log(index.next(), 0).is_some_and(|entries| !entries.is_empty()))
     };
-    let Some(salvaged) = kv_machine::salvage(&copies, log_continues, &*store.tables())? else {
-        let problem = "neither the tables nor a snapshot have a readable manifest, members and users";
-        return Err(ServiceError::Failed(format!("{problem}; add the directory of another node, or restore a backup")));
-    };
+    let salvaged = kv_machine::salvage(&copies, log_continues, &*store.tables())?;
+    let salvaged = salvaged.map_or_else(|| without_metadata(sources, &store), Ok)?;
     let mut machine = KvMachine::open(store.tables())?;
+    if salvaged.lacks_sessions {
+        machine.assume_lost_sessions();
+    }
     let replayed = apply_logs(sources, salvaged.position, &mut machine)?;
     machine.flush().map_err(KvError::from)?;
     let snapshot = store.snapshots().take().map_err(ServiceError::storage)?;
@@ -90,13 +95,27 @@ fn write_backup(sources: &[Source<'_>], dir: &Path, out: &mut File) -> Result<Ve
     Ok([kept].into_iter().chain(losses(sources, &salvaged, &replayed)).collect())
 }
 
+/// Salvages the keys of the first directory that has tables and a log. Its tables reach at least the start of its log.
+fn without_metadata(sources: &[Source<'_>], target: &RocksStore) -> Result<Salvaged, ServiceError> {
+    let usable =
+        sources.iter().find_map(|it| Some((it.remains.tables().next()?, it.found.ident.as_ref()?, it.found.base)));
+    let Some((tables, ident, base)) = usable else {
+        let problem = "neither the tables nor a snapshot are readable";
+        return Err(ServiceError::Failed(format!("{problem}; add the directory of another node, or restore a backup")));
+    };
+    let founders = AppliedMembership::initial(Arc::new(Membership::of_voters(ident.initial.founders.clone())));
+    let members = AppliedMembership { era: base.ballot.era(), ..founders };
+    Ok(kv_machine::salvage_without_metadata(tables, base, &members, &*target.tables())?)
+}
+
 fn losses(sources: &[Source<'_>], salvaged: &Salvaged, replayed: &Replayed) -> Vec<String> {
     let (Replayed { last, committed, ends_at_damage, contested }, index) = (replayed, salvaged.position.index);
     let revisions = salvaged.lost_revisions.iter().map(|lost| {
         let (first, last) = (lost.start(), lost.end());
         format!("lost: changes of the revisions {first} to {last}; their keys are missing, or have an earlier value")
     });
-    let mut lines = Vec::from_iter(revisions);
+    let uncertain = salvaged.uncertain_keys.iter().map(|key| format!("possibly outdated: {}", key.escape_ascii()));
+    let mut lines = Vec::from_iter(uncertain.chain(revisions));
     lines.extend(
         salvaged
             .lost_keys
@@ -104,7 +123,16 @@ fn losses(sources: &[Source<'_>], salvaged: &Salvaged, replayed: &Replayed) -> V
             .map(|key| format!("lost: the value as of entry {index} of the key {}", key.escape_ascii())),
     );
     if salvaged.lacks_sessions {
-        lines.push("lost: the sessions and leases, with their keys and their commands in the log".into());
+        lines.push(
+            "lost: the sessions and leases, with their keys; a retry in the log may have been applied twice".into(),
+        );
+    }
+    if salvaged.lacks_metadata {
+        lines.push(format!("lost: the applied index, so the entries after {index} may have been applied twice"));
+        lines.push(
+            "lost: possibly the users, with their writes in the log; check 'kv-service auth status' after the restore"
+                .into(),
+        );
     }
     let entries = last.0 - index.0;
     if !salvaged.is_complete() && entries > 0 {

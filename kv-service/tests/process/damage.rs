@@ -168,9 +168,14 @@ async fn a_node_stops_at_any_damage_to_the_manifest_of_its_log(engine: &'static 
     }
 }
 
-async fn a_node_stops_at_any_damage_to_the_file_current_of_its_log(engine: &'static str) {
+async fn a_node_rebuilds_the_file_current_of_its_log(engine: &'static str) {
+    let mut cluster = start(engine, 3).await;
     for (is_leader, damage) in cases() {
-        the_node_stops(engine, is_leader, "CURRENT", damage).await;
+        let id = node_with_role(&cluster, is_leader).await;
+        cluster.kill(id);
+        damage.apply(&file_of(&cluster, id, "log", "CURRENT"));
+        cluster.run(id);
+        assert_intact(&cluster, id).await;
     }
 }
 
@@ -290,7 +295,7 @@ mod long {
         ],
         paxos: [
             a_node_repairs_any_damage_to_the_file_current_of_its_tables,
-            a_node_stops_at_any_damage_to_the_file_current_of_its_log,
+            a_node_rebuilds_the_file_current_of_its_log,
         ],
         quepaxa: [
             a_node_repairs_any_damage_to_a_value_file,

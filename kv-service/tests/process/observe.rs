@@ -134,7 +134,8 @@ pub fn data_files(directory: &Path) -> Vec<PathBuf> {
 pub fn file_versions(directory: &Path) -> Vec<(PathBuf, u64, std::time::SystemTime)> {
     let mut versions = Vec::new();
     for path in file_names(directory).iter().map(|name| directory.join(name)) {
-        let found = path.metadata().unwrap();
+        // A running node may have deleted the file.
+        let Ok(found) = path.metadata() else { continue };
         match found.is_dir() {
             true => versions.extend(file_versions(&path)),
             false => versions.push((path, found.len(), found.modified().unwrap())),

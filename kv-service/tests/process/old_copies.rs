@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use crate::cli::{program, run};
 use crate::harness::{Cluster, wait_for};
 
 /// Copies a directory as a user does. Repeated if a file vanishes meanwhile.
@@ -63,4 +64,17 @@ async fn peers_reject_an_old_copy_of_a_stopped_node(engine: &'static str) {
     cluster.http_client(&[leader]).put("k", "undisturbed").await.unwrap();
 }
 
-tests!(each_engine: [peers_reject_an_old_copy_of_a_stopped_node], paxos: [a_copy_of_a_running_node_never_starts]);
+async fn a_copy_of_a_running_node_can_be_recovered_as_a_new_cluster(engine: &'static str) {
+    let mut cluster = Cluster::start(engine, 1).await;
+    cluster.http_client(&[1]).put_until_ok("k", "v").await;
+    cluster.kill(1);
+    let copy = cluster.directory.path().join("copy");
+    copy_directory(&cluster.data_dir(1), &copy).await;
+    cluster.node(1).data_dir = copy.clone();
+    assert_refuses_to_run(&mut cluster, 1, "recover a new cluster").await;
+    run(program(cluster.directory.path()).arg("recover").arg(copy).arg("--confirm")).ok();
+    cluster.start_all().await;
+    assert_eq!(cluster.http_client(&[1]).get("k").await.unwrap().unwrap(), "v");
+}
+
+tests!(each_engine: [a_copy_of_a_running_node_can_be_recovered_as_a_new_cluster, peers_reject_an_old_copy_of_a_stopped_node], paxos: [a_copy_of_a_running_node_never_starts]);

@@ -90,6 +90,7 @@ async fn a_single_node_loses_only_the_damaged_block(engine: &'static str) {
     // The key `k0` has revision 1. The report includes the revisions next to the block, which may span it.
     let (first, last) = (missing.iter().map(number).min().unwrap(), missing.iter().map(number).max().unwrap() + 2);
     assert!(missing.len() <= 3 && report.contains(&format!("revisions {first} to {last};")), "{missing:?} {report}");
+    assert!(report.contains("possibly outdated: k0\n") && !report.contains("outdated: k59"), "{report}");
     salvage(&cluster, &[1]).fails(1, &["exists"]);
 }
 
@@ -97,7 +98,7 @@ async fn a_single_node_loses_only_the_damaged_block(engine: &'static str) {
 async fn a_lost_long_value_and_a_damaged_log_are_named() {
     let (cluster, keys) = stopped_cluster("raft", 1, 5000).await;
     damage_values(&cluster, 1, 2);
-    Damage::Missing.apply(&cluster.data_dir(1).join("log/CURRENT"));
+    Damage::Missing.apply(&file_of(&cluster, 1, "log", ".log"));
     run(&mut cluster.command(1, &cluster.data_dir(1))).fails(1, &["salvage"]);
     let report = salvage(&cluster, &[1]).ok();
     let missing = missing_keys(&cluster, "raft", &keys).await;

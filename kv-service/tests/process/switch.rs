@@ -200,7 +200,9 @@ async fn a_restart_with_join_rejects_wrong_flags_and_an_unreadable_store_without
     cluster.kill_all();
     let start = |flags: &[&str]| run(cluster.command(2, &cluster.data_dir(2)).args(flags));
     start(&["--engine", "paxos"]).fails(1, &["it runs raft, not paxos"]);
-    std::fs::write(cluster.data_dir(2).join("log/CURRENT"), "damaged").unwrap();
+    for file in ["log/CURRENT", "log.manifest"] {
+        std::fs::write(cluster.data_dir(2).join(file), "damaged").unwrap();
+    }
     start(&[]).fails(1, &["log"]);
 }
 

@@ -41,7 +41,8 @@ struct DamagedFile {
 
 impl DamagedFile {
     fn of(path: &Path, name: &str) -> Option<DamagedFile> {
-        let found = fs::metadata(path.join(name)).ok()?;
+        // A snapshot also shares RocksDB's file of options, which is never read, and which each start writes anew.
+        let found = fs::metadata(path.join(name)).ok().filter(|_| !name.starts_with("OPTIONS-"))?;
         Some(DamagedFile { name: name.to_owned(), inode: found.ino() })
     }
 

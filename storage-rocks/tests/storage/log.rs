@@ -272,6 +272,9 @@ fn a_record_of_another_index_or_store_is_rejected() {
 fn a_database_without_its_current_file_is_not_recreated() {
     let (disk, _) = log_of(3, true);
     fs::remove_file(disk.log_path().join("CURRENT")).unwrap();
+    assert_eq!(disk.open_log().unwrap().read(LogIndex(1)..=LogIndex(9), usize::MAX).unwrap().len(), 3);
+    fs::remove_file(disk.log_path().join("CURRENT")).unwrap();
+    fs::remove_file(disk.path().join("log.manifest")).unwrap();
     assert!(matches!(disk.open_log().err(), Some(StorageError::MissingCurrentFile { .. })));
 }
 

@@ -20,7 +20,7 @@ const READ_BYTES_MAX: usize = 4 << 20;
 pub(super) struct Source<'a> {
     pub(super) dir: &'a Path,
     pub(super) remains: Remains,
-    found: Inspection,
+    pub(super) found: Inspection,
     /// The highest ballot in the log, and its last index. The greatest pair marks the most complete log.
     log_end: (Ballot, LogIndex),
 }
@@ -47,6 +47,7 @@ impl<'a> Source<'a> {
         }
         let found = disk::inspect(dir, &schema::TABLES, read_applied).map_err(ServiceError::storage)?;
         let remains = Remains::open(dir, &schema::TABLES).map_err(ServiceError::storage)?;
+        let found = remains.complete(dir, found).map_err(ServiceError::storage)?;
         let mut source = Source { dir, found, remains, log_end: Default::default() };
         source.find_entries_after_damage();
         let found = &source.found;
