@@ -1,7 +1,9 @@
 //! Serves a node's TCP ports: the accept loop, TLS, the threads, and the limits on connections.
 
 mod anonymous;
+mod anonymous_memory;
 mod connections;
+mod metered;
 mod threads;
 mod tls;
 mod web_pages;
@@ -19,11 +21,15 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::auth::Caller;
 use crate::certificates::Certificates;
+use crate::memory::MemoryBudget;
 use connections::Connections;
 use threads::PortThreads;
 use tls::{Protocol, TlsPolicy};
 
+pub use anonymous_memory::AnonymousMemory;
 pub use connections::{Busy, Connection, CountedBody};
+pub(crate) use metered::ETCD_PORT_BYTES;
+use metered::Metered;
 pub use threads::threads_per_port;
 pub use tls::{Stream, close_with};
 pub use web_pages::{HostNames, single_header};
@@ -36,7 +42,7 @@ const NATIVE_CONNECTIONS_MAX: usize = 16_384;
 /// A connection of the native protocol has no idle timeout. After this time without traffic, the kernel checks that its
 /// client still exists.
 const KEEPALIVE: Duration = Duration::from_secs(10);
-/// The kernel accepts no more data for a native client while this many bytes are unsent. Otherwise it would take
+/// The kernel accepts no more data for a client while this many bytes are unsent. Otherwise it would take
 /// megabytes, and a client that reads slowly could not be told from a client that does not read.
 #[cfg(target_os = "linux")]
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
@@ -79,6 +85,7 @@ struct Limits {
     /// One permit for each socket that is served.
     slots: Arc<Semaphore>,
     connections: Arc<Connections>,
+    anonymous: AnonymousMemory,
 }
 
 impl Limits {
@@ -86,7 +93,11 @@ impl Limits {
         let connections_max = config.files_max.clamp(1, connections_max);
         // Keep one slot free for a new connection, which then evicts an idle connection.
         let connections = Connections::new(connections_max - 1, config.per_address_max.unwrap_or(connections_max / 2));
-        Limits { slots: Arc::new(Semaphore::new(connections_max)), connections }
+        Limits {
+            slots: Arc::new(Semaphore::new(connections_max)),
+            connections,
+            anonymous: AnonymousMemory::new(MemoryBudget::default()),
+        }
     }
 }
 
@@ -172,6 +183,12 @@ impl Listener {
         Listener { tls: TlsPolicy { certificates: Some(certificates), is_required, protocol: Protocol::Http1 }, ..self }
     }
 
+    /// Sets the memory for connections that have not proven a user. By default the port has a budget of its own.
+    pub fn with_budget(mut self, budget: &AnonymousMemory) -> Listener {
+        self.limits.anonymous = budget.clone();
+        self
+    }
+
     /// Accepts requests for these host names. IP addresses, names without a dot and this machine's name are always
     /// accepted.
     pub fn with_names(self, names: &[String]) -> Listener {
@@ -191,7 +208,7 @@ impl Listener {
     /// Serves connections until `stop` completes. Then stops accepting, waits up to five seconds for requests in
     /// progress, and returns. The port stays bound and can be served again.
     pub async fn serve(&self, handler: Handler, stop: impl Future<Output = ()>) {
-        let Limits { slots, connections } = &self.limits;
+        let Limits { slots, connections, anonymous } = &self.limits;
         // Enlarge the backlog, because a client that finds it full retries only after a second. A failure just leaves
         // the backlog shorter.
         let _ = self.listener.configure(|socket| Ok(rustix::net::listen(socket, HTTP_CONNECTIONS_MAX as i32)?));
@@ -203,6 +220,7 @@ impl Listener {
                 () = &mut stop => break,
                 (stream, from, slot) = accept(&self.listener, slots) => {
                     let counted = connections.add(from.ip().to_canonical());
+                    counted.charge_to(anonymous);
                     let serving = serve_connection(stream, counted.clone(), handler.clone(), self.tls.clone(), stopping.subscribe());
                     let runtime = self.threads.as_ref().map_or_else(Handle::current, |threads| threads.next().clone());
                     runtime.spawn(until_evicted(Box::pin(serving), counted, slot));
@@ -257,10 +275,10 @@ fn configure(stream: &tokio::net::TcpStream, protocol: Protocol) -> io::Result<(
     socket.set_tcp_nodelay(true)?;
     #[cfg(target_os = "linux")]
     socket.set_tcp_user_timeout(Some(STALL_MAX))?;
+    #[cfg(target_os = "linux")]
+    socket.set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
     if protocol == Protocol::Native {
         socket.set_tcp_keepalive(&socket2::TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE))?;
-        #[cfg(target_os = "linux")]
-        socket.set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
     }
     Ok(())
 }
@@ -275,6 +293,7 @@ async fn serve_connection(
     // The thread that serves the connection also polls its socket.
     let Ok(stream) = stream.register() else { return };
     let _ = stream.configure(|socket| configure(socket, tls.protocol));
+    let stream = Metered::new(stream, counted.clone(), tls.protocol == Protocol::Http2);
     let accepted = tokio::select! {
         biased;
         accepted = runtime::time::timeout(SILENCE_MAX, tls.accept(stream)) => accepted.ok().flatten(),

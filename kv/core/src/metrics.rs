@@ -19,6 +19,7 @@ use transport_quic::{PeerStatus, TransportCounts};
 
 use crate::space::{Space, Usage};
 
+pub use etcd_names::{OpenStream, StreamCall};
 pub use history::Recent;
 pub use node_metrics::Format;
 pub use reading::{CountsSource, Metrics, Reading};

@@ -42,6 +42,7 @@ use futures_util::future::{BoxFuture, FutureExt, ready};
 use http::header::CONTENT_TYPE;
 use http::{HeaderName, Request, Response, Version};
 use http_body_util::Full;
+use kv_core::metrics::StreamCall;
 use tokio::sync::watch;
 use tonic::Status;
 use tonic::body::Body;
@@ -224,8 +225,14 @@ impl Server {
             let store = needs_leader.then(|| self.store.clone());
             response_body::end_of_stream(self.is_stopping.subscribe(), sender.clone(), store)
         });
+        let call = match method.name {
+            "Watch" if !method.service.starts_with("grpc.") => Some(StreamCall::Watch),
+            "LeaseKeepAlive" => Some(StreamCall::LeaseKeepAlive),
+            _ => None,
+        };
+        let _counted = call.map(|call| self.store.service.metrics().open_stream(call));
         let (kind, memory) = (method.kind, self.memory.clone());
-        Ok(response.map(|body| Body::new(ResponseBody { body, kind, memory, sender, end })))
+        Ok(response.map(|body| Body::new(ResponseBody { body, kind, _counted, memory, sender, end })))
     }
 }
 

@@ -1,7 +1,7 @@
-//! Limits the requests in progress of clients that have not proven a user.
+//! Limits what the connections of clients that have not proven a user hold: requests in progress, or bytes of memory.
 //!
-//! A login is such a request too. If requests beyond the limit were rejected, any host could keep all users from
-//! logging in. So a new request is always served, and the connection that holds the most requests is evicted instead.
+//! A login is anonymous too. If clients beyond a limit were rejected, any host could keep all users from logging in.
+//! So a new client is always served, and a connection of the address that holds the most is evicted instead.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -13,55 +13,69 @@ use tokio::sync::Notify;
 /// The maximum number of anonymous requests in progress, across all connections.
 pub(super) const ANONYMOUS_REQUESTS_MAX: usize = 1024;
 
-#[derive(Debug, Default)]
-pub(super) struct AnonymousRequests {
+#[derive(Debug)]
+pub(super) struct AnonymousLimit {
     total: usize,
-    /// The connections that have such requests, by address and by id. An older connection has a lower id.
-    addresses: HashMap<IpAddr, BTreeMap<u64, Holder>>,
+    total_max: usize,
+    /// Among the connections that hold at most this amount, only the age decides which is evicted.
+    usual: usize,
+    addresses: HashMap<IpAddr, Address>,
+}
+
+#[derive(Debug, Default)]
+struct Address {
+    total: usize,
+    /// An older connection has a lower id.
+    connections: BTreeMap<u64, Holder>,
 }
 
 #[derive(Debug)]
 struct Holder {
-    requests: usize,
+    amount: usize,
     eviction: Arc<Notify>,
 }
 
-impl AnonymousRequests {
-    /// Counts a request of a connection. Beyond the limit, this evicts a connection, which may be the same connection.
-    pub(super) fn add(&mut self, address: IpAddr, id: u64, eviction: &Arc<Notify>) {
-        let connections = self.addresses.entry(address).or_default();
-        connections.entry(id).or_insert_with(|| Holder { requests: 0, eviction: eviction.clone() }).requests += 1;
-        self.total += 1;
-        if self.total > ANONYMOUS_REQUESTS_MAX
+impl AnonymousLimit {
+    pub(super) fn new(total_max: usize, usual: usize) -> AnonymousLimit {
+        AnonymousLimit { total: 0, total_max, usual, addresses: HashMap::new() }
+    }
+
+    /// Adds to what a connection holds. Beyond the limit, this evicts connections, possibly including this connection.
+    pub(super) fn add(&mut self, address: IpAddr, id: u64, amount: usize, eviction: &Arc<Notify>) {
+        let own = self.addresses.entry(address).or_default();
+        own.connections.entry(id).or_insert_with(|| Holder { amount: 0, eviction: eviction.clone() }).amount += amount;
+        own.total += amount;
+        self.total += amount;
+        while self.total > self.total_max
             && let Some((address, id, holder)) = self.largest_holder()
         {
             holder.eviction.notify_one();
-            let requests = holder.requests;
-            self.remove(address, id, requests);
+            self.remove(address, id, usize::MAX);
         }
     }
 
-    /// Stops counting requests of a connection. The requests of an evicted connection were removed already.
-    pub(super) fn remove(&mut self, address: IpAddr, id: u64, requests: usize) {
-        let Some(connections) = self.addresses.get_mut(&address) else { return };
-        let Some(holder) = connections.get_mut(&id) else { return };
-        holder.requests -= requests;
-        self.total -= requests;
-        if holder.requests == 0 {
-            connections.remove(&id);
+    /// Removes up to this amount from what a connection holds. An evicted connection holds nothing.
+    pub(super) fn remove(&mut self, address: IpAddr, id: u64, amount: usize) {
+        let Some(own) = self.addresses.get_mut(&address) else { return };
+        let Some(holder) = own.connections.get_mut(&id) else { return };
+        let amount = amount.min(holder.amount);
+        holder.amount -= amount;
+        own.total -= amount;
+        self.total -= amount;
+        if holder.amount == 0 {
+            own.connections.remove(&id);
         }
-        if connections.is_empty() {
+        if own.connections.is_empty() {
             self.addresses.remove(&address);
         }
     }
 
-    /// Finds the address with the most requests, and returns its oldest connection among those with the most requests.
+    /// Finds the address that holds the most, and returns its oldest connection among those that hold the most.
     fn largest_holder(&self) -> Option<(IpAddr, u64, &Holder)> {
-        let (address, connections) = self.addresses.iter().max_by_key(|(_, connections)| {
-            let requests: usize = connections.values().map(|holder| holder.requests).sum();
-            (requests, Reverse(connections.keys().next().copied()))
-        })?;
-        let (id, holder) = connections.iter().max_by_key(|(id, holder)| (holder.requests, Reverse(**id)))?;
+        let (address, own) =
+            self.addresses.iter().max_by_key(|(_, own)| (own.total, Reverse(own.connections.keys().next())))?;
+        let (id, holder) =
+            own.connections.iter().max_by_key(|(id, holder)| (holder.amount.max(self.usual), Reverse(**id)))?;
         Some((*address, *id, holder))
     }
 }

@@ -18,8 +18,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -27,7 +27,8 @@ use http_body::{Body, Frame, SizeHint};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-use super::anonymous::AnonymousRequests;
+use super::anonymous::{ANONYMOUS_REQUESTS_MAX, AnonymousLimit};
+use super::anonymous_memory::{AnonymousMemory, Charge};
 use crate::error::Error;
 use crate::fairness::{Account, AccountLimits, AccountPermit};
 use crate::limit::Limit;
@@ -44,7 +45,7 @@ pub(super) struct Connections {
     total_max: usize,
     per_address_max: usize,
     table: Mutex<Table>,
-    anonymous: Mutex<AnonymousRequests>,
+    anonymous: Mutex<AnonymousLimit>,
     busy_of_users: AccountLimits,
     shared_requests_of_users: AccountLimits,
 }
@@ -80,6 +81,9 @@ pub struct Connection {
     requests: Mutex<usize>,
     /// While the connection is busy, it is charged to the user whose request made it busy.
     user_permit: Mutex<AccountPermit>,
+    /// The memory of the connection, until its first request as a user.
+    charge: OnceLock<Charge>,
+    is_evicted: AtomicBool,
 }
 
 /// A guard for a request in progress. Unless the request is anonymous, its connection is not idle meanwhile.
@@ -100,7 +104,7 @@ impl Connections {
             total_max,
             per_address_max,
             table: Mutex::default(),
-            anonymous: Mutex::default(),
+            anonymous: Mutex::new(AnonymousLimit::new(ANONYMOUS_REQUESTS_MAX, 1)),
             busy_of_users: AccountLimits::new(busy_max(total_max)),
             shared_requests_of_users: AccountLimits::new(SHARED_REQUESTS_MAX),
         })
@@ -124,6 +128,8 @@ impl Connections {
             eviction: Arc::default(),
             requests: Mutex::new(0),
             user_permit: Mutex::default(),
+            charge: OnceLock::new(),
+            is_evicted: AtomicBool::new(false),
         };
         table.add_idle(&connection);
         Arc::new(connection)
@@ -167,7 +173,22 @@ impl Connection {
     /// Completes when the connection must be closed.
     pub(super) async fn evicted(&self) {
         self.eviction.notified().await;
+        self.is_evicted.store(self.charge.get().is_some_and(|charge| !charge.is_released()), Ordering::Relaxed);
         Limit::Connections.report();
+    }
+
+    /// Returns whether the connection was evicted before it had proven a user.
+    pub(super) fn is_evicted(&self) -> bool {
+        self.is_evicted.load(Ordering::Relaxed)
+    }
+
+    /// Charges the connection's memory to `budget`, until its first request as a user.
+    pub(super) fn charge_to(&self, budget: &AnonymousMemory) {
+        self.charge.get_or_init(|| budget.charge(self.address, self.eviction.clone()));
+    }
+
+    pub(super) fn add_memory(&self, bytes: usize) {
+        self.charge.get().inspect(|charge| charge.add(bytes));
     }
 
     /// Counts a request of an account as in progress until the returned guard is dropped.
@@ -185,7 +206,7 @@ impl Connection {
     /// that holds the most of them is closed.
     pub fn begin_anonymous_request(self: &Arc<Self>) -> Busy {
         self.touch();
-        self.all.anonymous.lock().add(self.address, self.id, &self.eviction);
+        self.all.anonymous.lock().add(self.address, self.id, 1, &self.eviction);
         Busy { connection: self.clone(), is_anonymous: true, _user_permit: AccountPermit::default() }
     }
 
@@ -222,6 +243,7 @@ impl Connection {
             0 => {
                 let of_connection = self.all.busy_of_users.try_acquire(account).ok_or(USER_AT_LIMIT)?;
                 self.become_busy()?;
+                self.charge.get().inspect(|charge| charge.release());
                 *self.user_permit.lock() = of_connection;
             }
             1..OWN_REQUESTS => {}

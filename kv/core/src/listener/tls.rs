@@ -6,10 +6,11 @@
 use std::time::Duration;
 
 use kv_api::protocol::{ErrorCode, HTTPS_REQUIRED, NATIVE_PORT};
-use runtime::net::TcpStream;
+
 use runtime::time::timeout;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
+use super::metered::Metered;
 use crate::auth::Caller;
 use crate::certificates::Certificates;
 
@@ -52,10 +53,10 @@ impl std::fmt::Debug for TlsPolicy {
 impl TlsPolicy {
     /// Waits for the first byte, and performs the TLS handshake if that byte starts one. Returns `None` if the
     /// connection is closed or rejected. The caller sets a timeout.
-    pub(super) async fn accept(&self, mut stream: TcpStream) -> Option<(Box<dyn Stream>, Caller, Vec<u8>)> {
-        let address = stream.peer_addr().ok()?.ip().to_canonical();
+    pub(super) async fn accept(&self, mut stream: Metered) -> Option<(Box<dyn Stream>, Caller, Vec<u8>)> {
+        let address = stream.socket.peer_addr().ok()?.ip().to_canonical();
         let mut first = [0];
-        stream.peek(&mut first).await.ok().filter(|read| *read == 1)?;
+        stream.socket.peek(&mut first).await.ok().filter(|read| *read == 1)?;
         let certificates = match &self.certificates {
             Some(certificates) if first == [HANDSHAKE_RECORD] => certificates,
             _ if self.is_required => {

@@ -2,17 +2,67 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
+use consensus_api::NodeId;
 use consensus_api::Role;
 use node_metrics::encode::{counter, counters_by, gauge, histogram};
+use parking_lot::Mutex;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 use replica::Histogram;
 
 use super::{Interface, Operation, Outcome, Reading};
+use crate::listener::ETCD_PORT_BYTES;
 
 /// The labels `grpc_type`, `grpc_service` and `grpc_method`.
 type Call = [(&'static str, &'static str); 3];
+
+/// A call of etcd's API whose open streams the dashboards show.
+#[derive(Clone, Copy, Debug)]
+pub enum StreamCall {
+    /// The call `Watch`.
+    Watch,
+    /// The call `LeaseKeepAlive`.
+    LeaseKeepAlive,
+}
+
+/// The service and the method of each [`StreamCall`].
+const STREAM_CALLS: [(&str, &str); 2] = [("etcdserverpb.Watch", "Watch"), ("etcdserverpb.Lease", "LeaseKeepAlive")];
+
+/// The measurements that exist only under etcd's names.
+#[derive(Clone, Debug, Default)]
+pub(super) struct EtcdCounts {
+    /// For each [`StreamCall`], the streams that have started and that have ended.
+    streams: [(u64, u64); 2],
+    round_trips: BTreeMap<NodeId, Histogram>,
+}
+
+impl EtcdCounts {
+    pub(super) fn sample_round_trips(&mut self, now: &Reading) {
+        self.round_trips.retain(|peer, _| now.status.engine.membership.contains(*peer));
+        for (peer, round_trip) in now.peers().filter_map(|peer| Some((peer, now.round_trip(peer)?))) {
+            self.round_trips.entry(peer).or_default().record(round_trip);
+        }
+    }
+}
+
+/// Counts a stream as open until it is dropped.
+pub struct OpenStream(Arc<Mutex<EtcdCounts>>, StreamCall);
+
+impl OpenStream {
+    pub(super) fn new(counts: Arc<Mutex<EtcdCounts>>, call: StreamCall) -> OpenStream {
+        counts.lock().streams[call as usize].0 += 1;
+        OpenStream(counts, call)
+    }
+}
+
+impl Drop for OpenStream {
+    fn drop(&mut self) {
+        self.0.lock().streams[self.1 as usize].1 += 1;
+    }
+}
 
 impl Reading {
     pub(super) fn encode_etcd_names(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
@@ -37,7 +87,27 @@ impl Reading {
         ] {
             histogram(encoder.encode_descriptor(name, help, None, MetricType::Histogram)?, durations)?;
         }
+        self.encode_network(encoder)?;
         self.encode_calls(encoder)
+    }
+
+    fn encode_network(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let [received, sent] = ETCD_PORT_BYTES.each_ref().map(|bytes| bytes.load(Ordering::Relaxed));
+        let lanes = || self.counts.transport.lanes.iter();
+        for (name, help, bytes) in [
+            ("etcd_network_client_grpc_received_bytes", "Bytes from the clients of this port", received),
+            ("etcd_network_client_grpc_sent_bytes", "Bytes to the clients of this port", sent),
+            ("etcd_network_peer_received_bytes", "Bytes from all peers", lanes().map(|lane| lane.received_bytes).sum()),
+            ("etcd_network_peer_sent_bytes", "Bytes to all peers", lanes().map(|lane| lane.sent_bytes).sum()),
+        ] {
+            counter(encoder, name, help, bytes)?;
+        }
+        let (name, help) = ("etcd_network_peer_round_trip_time_seconds", "Samples of QUIC's smoothed round-trip time");
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
+        for (peer, samples) in &self.etcd.round_trips {
+            histogram(family.encode_family(&[("To", format!("{:x}", peer.0))])?, samples)?;
+        }
+        Ok(())
     }
 
     fn etcd_gauges(&self) -> [(&'static str, &'static str, u64); 11] {
@@ -70,7 +140,22 @@ impl Reading {
             *handled.entry([kind, service, method, ("grpc_code", code_of(*outcome))]).or_default() += found.count();
             durations.entry(call).or_default().merge(found);
         }
-        counters_by(encoder, "grpc_server_handled", "Completed calls of the KV service", handled)?;
+        let mut started = BTreeMap::new();
+        // The rates of requests and of errors need series before the first request.
+        for call @ [kind, service, method] in
+            [Operation::Get, Operation::Put, Operation::Delete, Operation::Txn].into_iter().filter_map(call_of)
+        {
+            started.insert(call, durations.get(&call).map_or(0, Histogram::count));
+            handled.entry([kind, service, method, ("grpc_code", code_of(Outcome::Unavailable))]).or_default();
+        }
+        for ((service, method), (opened, ended)) in STREAM_CALLS.into_iter().zip(self.etcd.streams) {
+            let call @ [kind, service, method] =
+                [("grpc_type", "bidi_stream"), ("grpc_service", service), ("grpc_method", method)];
+            started.insert(call, opened);
+            handled.insert([kind, service, method, ("grpc_code", code_of(Outcome::Cancelled))], ended);
+        }
+        counters_by(encoder, "grpc_server_started", "Calls of the KV service, and opened streams", started)?;
+        counters_by(encoder, "grpc_server_handled", "Completed calls of the KV service, and ended streams", handled)?;
         let (name, help) = ("grpc_server_handling_seconds", "Time from a call's arrival to its response");
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
         durations.iter().try_for_each(|(call, durations)| histogram(family.encode_family(call)?, durations))

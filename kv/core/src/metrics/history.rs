@@ -158,6 +158,7 @@ impl Metrics {
         self.history.add_events(now);
         if is_tick {
             self.history.add_sample(now);
+            self.etcd.lock().sample_round_trips(now);
         }
     }
 }

@@ -8,9 +8,11 @@ use std::time::{Duration, SystemTime};
 use consensus_api::{NodeId, ReplicaStatus};
 use kv_api::protocol::BallotWord;
 use kv_machine::HistoryUsage;
+use parking_lot::Mutex;
 use replica::Histogram;
 
 use super::Counts;
+use super::etcd_names::{EtcdCounts, OpenStream, StreamCall};
 use super::history::{History, Recent};
 use super::requests::{Interface, Operation, RequestDurations, Series, Timer};
 use crate::backend::Backend;
@@ -32,6 +34,7 @@ pub struct Metrics {
     certificates: Certificates,
     counts: CountsSource,
     requests: RequestDurations,
+    pub(super) etcd: Arc<Mutex<EtcdCounts>>,
     pub(super) history: History,
     /// The last known number of sessions. It is cached because a reading must not wait for the state machine, whose
     /// disk may hang.
@@ -57,6 +60,7 @@ pub struct Reading {
     pub(super) requests: BTreeMap<Series, Histogram>,
     pub(super) memory: Vec<ShareUsage>,
     pub(super) revision: u64,
+    pub(super) etcd: EtcdCounts,
     pub(super) history_usage: HistoryUsage,
     pub(super) start_unix_s: u64,
 }
@@ -70,14 +74,31 @@ impl Metrics {
         certificates: Certificates,
         counts: CountsSource,
     ) -> Metrics {
-        let (requests, history, sessions) = Default::default();
+        let (requests, etcd, history, sessions) = Default::default();
         let start_unix_s = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-        Metrics { backend, space, watches, memory, certificates, counts, requests, history, sessions, start_unix_s }
+        Metrics {
+            backend,
+            space,
+            watches,
+            memory,
+            certificates,
+            counts,
+            requests,
+            etcd,
+            history,
+            sessions,
+            start_unix_s,
+        }
     }
 
     /// Starts to measure a request.
     pub fn start_timer(&self, interface: Interface, operation: Operation) -> Timer<'_> {
         Timer::start(&self.requests, interface, operation)
+    }
+
+    /// Counts a stream of etcd's API as open until the result is dropped.
+    pub fn open_stream(&self, call: StreamCall) -> OpenStream {
+        OpenStream::new(self.etcd.clone(), call)
     }
 
     /// Records requests that the caller has measured, and takes the lock only once for all of them.
@@ -114,6 +135,7 @@ impl Metrics {
             memory: self.memory.usage().into(),
             keys: kv.key_count() as u64,
             revision: kv.revision(),
+            etcd: self.etcd.lock().clone(),
             history_usage: kv.history_usage(),
             sessions: self.sessions.load(Ordering::Relaxed),
             watches: self.watches.count() as u64,

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::HeaderMap;
 use http_body::Frame;
+use kv_core::metrics::OpenStream;
 use tokio::sync::watch;
 use tonic::Status;
 use tonic::body::Body;
@@ -27,6 +28,7 @@ pub(super) struct ResponseBody {
     /// The inner body. Each of its frames contains whole messages.
     pub(super) body: Body,
     pub(super) kind: Kind,
+    pub(super) _counted: Option<OpenStream>,
     pub(super) memory: Memory,
     pub(super) sender: Arc<Client>,
     pub(super) end: Option<BoxFuture<'static, Error>>,
