@@ -66,7 +66,7 @@ async fn run_on<S: NodeStore>(mut config: NodeConfig) -> Result<(), ServiceError
         background.spawn(certificates.clone().watch(directory));
     }
     let mut stop = Stop::listen(config.exit_with_parent)?;
-    let pod = Pod::new(&config, &certificates)?;
+    let pod = Pod::new(&config, &certificates, ports.pod_state.clone())?;
     let found = match &pod {
         Some(pod) => {
             find_cluster_as_pod::<S>(pod, &mut config, &ports, &certificates, &mut stop, &mut background).await?
@@ -168,7 +168,15 @@ async fn find_cluster_as_pod<S: NodeStore>(
     };
     let Some(founder) = found.as_ref().filter(|_| config.join.is_none()) else { return Ok(found) };
     progress.send_replace("this pod is recording its cluster in Kubernetes; retry later".to_owned());
-    Ok(ports.wait_for(pod.record(founder.ready.cluster()), &progress, stop).await.and(found))
+    let ident = founder.store.ident();
+    match ports
+        .wait_for(pod.record_bootstrap(&ident, &config.data_dir, &progress), &progress, stop)
+        .await
+        .transpose()?
+    {
+        Some(false) => Err(restart("this node was removed during the bootstrap")),
+        recorded => Ok(recorded.and(found)),
+    }
 }
 
 fn restart(reason: &'static str) -> ServiceError {

@@ -8,23 +8,29 @@
 //! | [`names`] | the addresses of the pods, and their node ids |
 //! | [`kubernetes`] | the size of the set, and the record of its cluster's id |
 //! | [`survey`] | what the other pods say about the cluster |
-//! | [`start`] | whether a pod bootstraps, joins, resumes or waits |
+//! | [`volume`] | what the pod's own data directory says |
+//! | [`decision`] | whether a pod bootstraps, joins, resumes or waits |
+//! | [`start`] | taking these steps |
 //! | [`membership`] | leaving when the set shrinks, and returning after a removal |
 
+mod decision;
 mod kubernetes;
 mod membership;
 mod names;
 mod start;
 mod survey;
+mod volume;
 
 use std::time::Duration;
 
 use consensus_api::{ClusterId, MEMBERS_MAX};
 use kv_core::certificates::Certificates;
+use tokio::sync::watch;
 
 use crate::config::NodeConfig;
 use crate::error::ServiceError;
 use crate::settings::Settings;
+use decision::Record;
 use kubernetes::{ApiError, Kubernetes};
 use names::PodNames;
 
@@ -97,18 +103,24 @@ pub(crate) struct Pod {
     http_port: u16,
     requires_https: bool,
     certificates: Certificates,
+    /// The JSON that the HTTP port serves to other pods until the node runs.
+    state: watch::Sender<Option<String>>,
 }
 
 impl Pod {
     /// Returns `None` without `--pods`. Fails if Kubernetes is to be asked, but the process has no service account.
-    pub(crate) fn new(config: &NodeConfig, certificates: &Certificates) -> Result<Option<Pod>, ServiceError> {
+    pub(crate) fn new(
+        config: &NodeConfig,
+        certificates: &Certificates,
+        state: watch::Sender<Option<String>>,
+    ) -> Result<Option<Pod>, ServiceError> {
         let Some(PodsConfig { names, fixed_size }) = config.pods.clone() else { return Ok(None) };
         let set = match fixed_size {
             Some(size) => Set::Fixed(size),
             None => Set::Kubernetes(Box::new(Kubernetes::in_pod(&names.set)?)),
         };
         let (http_port, requires_https) = (config.http.port(), config.tls_dir.is_some());
-        Ok(Some(Pod { names, set, http_port, requires_https, certificates: certificates.clone() }))
+        Ok(Some(Pod { names, set, http_port, requires_https, certificates: certificates.clone(), state }))
     }
 
     /// Returns the number of pods that the set should have.
@@ -119,21 +131,19 @@ impl Pod {
         }
     }
 
-    /// Returns the recorded id of the set's cluster. A set of a fixed size keeps no such record.
-    async fn recorded_cluster(&self) -> Result<Option<String>, ApiError> {
+    /// Returns the record of the set's cluster.
+    async fn record(&self) -> Result<Record, ApiError> {
         match &self.set {
-            Set::Fixed(_) => Ok(None),
-            Set::Kubernetes(api) => api.cluster_id().await,
+            Set::Fixed(_) => Ok(Record::NotKept),
+            Set::Kubernetes(api) => Ok(api.record().await?.0),
         }
     }
 
-    /// Records the cluster as that of the set, and retries until that succeeds.
-    pub(crate) async fn record(&self, cluster: ClusterId) {
-        let Set::Kubernetes(api) = &self.set else { return };
-        let mut warning = Warning::default();
-        while let Err(error) = api.set_cluster_id(cluster).await {
-            warning.log(&error.to_string());
-            tokio::time::sleep(POLL_INTERVAL).await;
+    /// Records the cluster as that of the set, if the record is still `expected`.
+    async fn replace_record(&self, expected: Record, cluster: ClusterId) -> Result<(), ApiError> {
+        match &self.set {
+            Set::Fixed(_) => Ok(()),
+            Set::Kubernetes(api) => api.replace_record(expected, cluster).await,
         }
     }
 

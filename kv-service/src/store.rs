@@ -62,6 +62,32 @@ pub(crate) fn read_ident(config: &NodeConfig) -> Result<Option<StoreIdent>, Serv
     }
 }
 
+/// The members that a closed store knows.
+#[cfg_attr(not(feature = "rocksdb"), allow(dead_code))]
+pub(crate) struct StoredMembers {
+    /// The version of the applied members.
+    pub(crate) version: u64,
+    /// The addresses of the latest members. The list is empty if they are unreadable.
+    pub(crate) addresses: Vec<String>,
+}
+
+/// Reads the members of the node's closed store. Returns `None` if the node has never run in its cluster.
+pub(crate) fn read_members(config: &NodeConfig) -> Result<Option<StoredMembers>, ServiceError> {
+    match config.store {
+        #[cfg(feature = "rocksdb")]
+        StoreKind::Disk => {
+            let found = disk::inspect_members(&config.data_dir, &kv_machine::schema::TABLES, kv_machine::read_applied)
+                .map_err(ServiceError::storage)?;
+            let applied = found.members.as_ref().map(|applied| &applied.latest);
+            let latest = found.membership_entries.last().map(|(_, members)| members).or(applied);
+            let addresses = latest.iter().flat_map(|it| it.members.values()).map(|it| it.address.clone()).collect();
+            let has_run = latest.is_some() || found.hard_state.is_some() || !found.damage.is_empty();
+            Ok(has_run.then(|| StoredMembers { version: applied.map_or(0, |members| members.version), addresses }))
+        }
+        StoreKind::Memory => Ok(None),
+    }
+}
+
 /// Returns the maximum number of files that a store keeps open.
 pub(crate) fn open_files_max() -> u64 {
     #[cfg(feature = "rocksdb")]

@@ -208,6 +208,12 @@ fn address(setting: &str, given: Option<String>, port_base: u16, node: NodeId) -
 
 fn resolve(setting: &str, given: &str) -> Result<SocketAddr, ServiceError> {
     match given.to_socket_addrs().map(|mut found| found.next()) {
+        // `[::]` stands for all addresses of both families, also on a machine without IPv6.
+        Ok(Some(SocketAddr::V6(any)))
+            if any.ip().is_unspecified() && std::net::UdpSocket::bind((*any.ip(), 0)).is_err() =>
+        {
+            Ok(SocketAddr::from(([0; 4], any.port())))
+        }
         Ok(Some(address)) => Ok(address),
         Ok(None) => no_address(setting, given, "the name has no address"),
         Err(_) if given.contains('%') => no_address(setting, given, "it is not link-local, or has no such interface"),

@@ -10,7 +10,7 @@ use futures_util::future::OptionFuture;
 use kv_cli::stop::Stop;
 use kv_core::Service;
 use kv_core::certificates::Certificates;
-use kv_core::listener::{Listener, ListenerConfig};
+use kv_core::listener::{AnonymousMemory, Listener, ListenerConfig};
 use kv_server::http::{self};
 use kv_server::native;
 use runtime::ThreadPool;
@@ -31,6 +31,8 @@ pub(super) struct Ports {
     native: Arc<Listener>,
     /// A large HTTP request takes milliseconds to parse and encode, so these threads steal work from each other.
     http_threads: ThreadPool,
+    /// See [`http::waiting_router`].
+    pub(super) pod_state: watch::Sender<Option<String>>,
 }
 
 impl Ports {
@@ -46,16 +48,22 @@ impl Ports {
         let http = bound.map_err(|source| ServiceError::HttpListen { address, source })?;
         let certificates = certificates::load(config)?;
         let names = [&config.http_names[..], certificates.tls().hosts()].concat();
-        let http = http.with_names(&names).with_tls(certificates.clone(), config.requires_https());
+        let budget = AnonymousMemory::new(config.memory);
+        let http = http.with_budget(&budget).with_names(&names).with_tls(certificates.clone(), config.requires_https());
         let (address, files_max) = (config.listen, file_limit::native_connections_max());
         let bound = Listener::bind_native(ListenerConfig { address, files_max, per_address_max }, certificates.clone());
-        let native = Arc::new(bound.await.map_err(|source| ServiceError::NativeListen { address, source })?);
+        let native = Arc::new(
+            bound.await.map_err(|source| ServiceError::NativeListen { address, source })?.with_budget(&budget),
+        );
         let mut etcd = None;
         if let Some(address) = config.etcd {
             let bound = EtcdPort::bind(address, config.requires_tls_on(address), &http).await;
             etcd = Some(bound.map_err(|source| ServiceError::EtcdListen { address, source })?);
         }
-        Ok((Ports { http: Arc::new(http), etcd, native, http_threads }, certificates))
+        Ok((
+            Ports { http: Arc::new(http), etcd, native, http_threads, pod_state: watch::Sender::new(None) },
+            certificates,
+        ))
     }
 
     /// Returns the address of the native protocol, with the actual port if port 0 was requested. The transport binds it
@@ -80,7 +88,8 @@ impl Ports {
         progress: &watch::Sender<String>,
         stop: &mut Stop,
     ) -> Option<R> {
-        let (listener, router) = (self.http.clone(), http::waiting_router(progress.subscribe()));
+        let (listener, router) =
+            (self.http.clone(), http::waiting_router(progress.subscribe(), self.pod_state.subscribe()));
         let step_waits = Arc::new(Notify::new());
         let may_serve = step_waits.clone();
         let server = async move {

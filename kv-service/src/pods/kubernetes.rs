@@ -24,6 +24,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
 use serde_json::{Value, json};
 
+use super::decision::Record;
 use crate::error::ServiceError;
 
 const ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
@@ -89,15 +90,30 @@ impl Kubernetes {
         Ok(scale["spec"]["replicas"].as_u64().and_then(|replicas| replicas.try_into().ok()).unwrap_or(0))
     }
 
-    /// Returns the recorded id of the set's cluster.
-    pub(super) async fn cluster_id(&self) -> Result<Option<String>, ApiError> {
-        let config_map = self.call(Method::GET, &self.config_map_path, Bytes::new()).await?;
-        Ok(config_map["data"][CLUSTER_ID_KEY].as_str().map(str::to_owned))
+    /// Returns the record of the set's cluster, and the version of its ConfigMap.
+    pub(super) async fn record(&self) -> Result<(Record, Value), ApiError> {
+        let mut config_map = self.call(Method::GET, &self.config_map_path, Bytes::new()).await?;
+        let record = match config_map["data"][CLUSTER_ID_KEY].as_str().map(|id| u128::from_str_radix(id, 16)) {
+            None => Record::Absent,
+            Some(Ok(id)) => Record::Names(ClusterId(id)),
+            Some(Err(_)) => {
+                let reason = format!("its {CLUSTER_ID_KEY} is not a hexadecimal id");
+                return Err(ApiError { method: Method::GET, path: self.config_map_path.clone(), reason });
+            }
+        };
+        Ok((record, config_map.pointer_mut("/metadata/resourceVersion").map(Value::take).unwrap_or_default()))
     }
 
-    pub(super) async fn set_cluster_id(&self, cluster: ClusterId) -> Result<(), ApiError> {
-        let patch = json!({ "data": { CLUSTER_ID_KEY: cluster.to_string() } }).to_string();
-        self.call(Method::PATCH, &self.config_map_path, patch.into()).await.map(drop)
+    /// Records the cluster if the record is still `expected`. The API server rejects the patch if the ConfigMap has changed
+    /// since it was read, so a delayed patch cannot overwrite a later record.
+    pub(super) async fn replace_record(&self, expected: Record, cluster: ClusterId) -> Result<(), ApiError> {
+        let (record, version) = self.record().await?;
+        if record != expected {
+            return Ok(());
+        }
+        let data = json!({ CLUSTER_ID_KEY: cluster.to_string() });
+        let patch = json!({ "metadata": { "resourceVersion": version }, "data": data });
+        self.call(Method::PATCH, &self.config_map_path, patch.to_string().into()).await.map(drop)
     }
 
     async fn call(&self, method: Method, path: &str, patch: Bytes) -> Result<Value, ApiError> {

@@ -11,6 +11,7 @@ use kv_client::protocol::MemberReply;
 use kv_core::Service;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::decision::Record;
 use super::kubernetes::ApiError;
 use super::names::PodNames;
 use super::{POLL_INTERVAL, Pod, Set, Warning};
@@ -55,10 +56,11 @@ impl Pod {
     /// Writes the record again if it was deleted. Completes once it names another cluster.
     async fn until_replaced(&self, cluster: ClusterId) {
         loop {
-            match self.recorded_cluster().await {
-                Ok(None) => self.record(cluster).await,
-                Ok(Some(recorded)) if recorded != cluster.to_string() => return,
-                Ok(Some(_)) | Err(_) => {}
+            match self.record().await {
+                // A failed write is repeated in the next round.
+                Ok(Record::Absent) => drop(self.replace_record(Record::Absent, cluster).await),
+                Ok(record) if record.names_other_than(cluster) => return,
+                Ok(_) | Err(_) => {}
             }
             sleep(RECORD_POLL_INTERVAL).await;
         }
@@ -84,7 +86,7 @@ impl Pod {
     /// Asks the pods that stay. This node's own log could show a removal that they have not received yet.
     async fn is_removed(&self, service: &Service, size: usize) -> bool {
         let identity = service.settings().identity;
-        self.survey(size).await.excludes(Some(identity.cluster_id), identity.node, identity.store)
+        self.survey(size).await.excludes(identity.cluster_id, identity.node, identity.store)
     }
 
     /// Never returns.

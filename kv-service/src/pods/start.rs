@@ -1,109 +1,19 @@
-//! Decides how a pod starts, from its data directory and from what the other pods say.
-//!
-//! | the directory | the other pods | the pod |
-//! | --- | --- | --- |
-//! | is blank | confirm the members | removes its former self, and joins with a new id |
-//! | is blank | are silent, and the set has never had a cluster | bootstraps, which needs every pod to be blank |
-//! | is blank | have no quorum, or are silent | waits, and says what to do |
-//! | has an unfinished bootstrap | count it as a member | joins them |
-//! | has a node | confirm that the node is not a member | discards the directory |
-//! | has a node | say anything else | continues as that node |
-//! | was restored or recovered | belong to no cluster | starts the set's new cluster, and the others join |
-//! | is from before a restore or a recovery | say anything | waits, and says what to do |
+//! Gathers the facts for a pod's [decision](super::decision), and takes the steps until the pod can start its node.
 
-use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use consensus_api::{ClusterId, NodeId, StoreIdent};
+use consensus_api::{NodeId, StoreIdent};
 use tokio::sync::watch;
 
-use super::names::{PodNames, founder_id, joiner_id};
-use super::survey::Survey;
+use super::decision::{Facts, Obstacle, Record, Step, next_step};
+use super::kubernetes::ApiError;
+use super::names::founder_id;
+use super::survey::PodState;
+use super::volume::{self, Volume};
 use super::{POLL_INTERVAL, Pod, Warning};
 use crate::config::{Join, NodeConfig};
 use crate::error::ServiceError;
 use crate::store;
-
-const NO_QUORUM: &str = "this pod has no data, and no quorum of its cluster responds; start the other pods or scale the \
-                         set back up, or, if a majority has lost its volumes, recover a pod that has data or restore a \
-                         backup, as docs/operations.md describes";
-const OTHER_CLUSTER: &str = "this pod was restored or recovered, but other pods belong to another cluster; delete their \
-                             volumes to use this pod's data, or this pod's volume to keep that cluster";
-const FORMER_CLUSTER: &str = "this pod's data belongs to another cluster than the set's ConfigMap names, as after a \
-                              restore or a recovery; delete this pod's volume, and the pod will join as a new node";
-const OUTSIDE_OF_SET: &str = "this pod's number is beyond the size of its set; stop it, or scale the set up";
-
-/// What a pod does next.
-#[derive(Debug, PartialEq, Eq)]
-enum Step {
-    Wait(&'static str),
-    Discard,
-    /// Remove the member that had this pod's address.
-    Remove {
-        endpoint: String,
-        id: u64,
-    },
-    /// Replace the record of the set's cluster.
-    Record(ClusterId),
-    /// Bootstrap a cluster of all pods.
-    Bootstrap,
-    BootstrapAlone(NodeId),
-    /// Join the cluster, or resume in it.
-    Join(NodeId),
-}
-
-/// What a pod knows when it decides.
-struct Facts<'a> {
-    stored: Option<&'a StoreIdent>,
-    /// The node of the directory that this process has discarded.
-    discarded: Option<NodeId>,
-    size: usize,
-    survey: Survey,
-    /// The recorded id of the set's cluster.
-    recorded: Option<String>,
-}
-
-fn next_step(names: &PodNames, facts: Facts<'_>) -> Step {
-    let is_in_set = names.ordinal < facts.size;
-    let is_silent = matches!(facts.survey, Survey::Silent);
-    let is_new_set = is_silent && facts.recorded.is_none();
-    let Some(stored) = facts.stored else {
-        return match facts.survey {
-            _ if !is_in_set => Step::Wait(OUTSIDE_OF_SET),
-            _ if is_new_set => Step::Bootstrap,
-            Survey::Silent | Survey::Unconfirmed { .. } => Step::Wait(NO_QUORUM),
-            Survey::Confirmed { endpoint, members } => {
-                match members.members.iter().find(|member| names.ordinal_of(&member.address) == Some(names.ordinal)) {
-                    Some(former) => Step::Remove { endpoint, id: former.id },
-                    None => Step::Join(joiner_id(names.ordinal, members.version, facts.discarded)),
-                }
-            }
-        };
-    };
-    let node = stored.owner.node;
-    let unless_other_cluster = |step| if is_silent { step } else { Step::Wait(OTHER_CLUSTER) };
-    match stored.cluster {
-        None if stored.initial.restored_from.is_some() => unless_other_cluster(Step::BootstrapAlone(node)),
-        Some(cluster) if facts.recorded.is_some_and(|recorded| recorded != cluster.to_string()) => {
-            // A restore and a recovery leave a cluster with one founder.
-            match stored.initial.founders[..] {
-                [(founder, _)] if founder == node => unless_other_cluster(Step::Record(cluster)),
-                _ => Step::Wait(FORMER_CLUSTER),
-            }
-        }
-        _ if is_in_set && facts.survey.excludes(stored.cluster, node, stored.store) => Step::Discard,
-        None if !is_in_set => Step::Wait(OUTSIDE_OF_SET),
-        // The other founders may have completed the bootstrap with this store, and may need its vote.
-        None if node == founder_id(names.ordinal) && !facts.survey.lists(node, stored.store) => {
-            if is_new_set {
-                Step::Bootstrap
-            } else {
-                Step::Wait(NO_QUORUM)
-            }
-        }
-        _ => Step::Join(node),
-    }
-}
 
 impl Pod {
     /// Sets the node's id, and its peers or the members at which it joins. Waits without a time limit if the pod cannot
@@ -113,51 +23,85 @@ impl Pod {
         config: &mut NodeConfig,
         waiting_for: &watch::Sender<String>,
     ) -> Result<(), ServiceError> {
-        remove_discarded(&config.data_dir)?;
-        let (mut stored, mut discarded, mut warning) = (store::read_ident(config)?, None, Warning::default());
+        volume::remove_discarded(&config.data_dir)?;
+        let stored = store::read_ident(config)?;
         // Opening the store reports an interrupted `recover`.
         if stored.as_ref().is_some_and(|stored| stored.owner.node == NodeId::NONE) {
             return Ok(());
         }
-        let (size, step) = loop {
-            let reason = match self.decide(stored.as_ref(), discarded).await {
-                Err(reason) => reason,
-                Ok((_, Step::Wait(reason))) => reason.to_owned(),
-                Ok((_, Step::Discard)) => {
-                    discarded = stored.take().map(|stored| stored.owner.node);
-                    tracing::warn!(node = discarded.map(|id| id.0), "discarding the data of a node that is no member");
-                    discard(&config.data_dir)?;
-                    continue;
-                }
-                Ok((_, Step::Remove { endpoint, id })) => {
-                    tracing::warn!(node = id, "this pod has no data, so it removes its former self");
-                    let Err(error) = self.remove(&endpoint, id).await else { continue };
-                    format!("this pod has not removed its former self, node {id}: {error}")
-                }
-                Ok((_, Step::Record(cluster))) => {
-                    self.record(cluster).await;
-                    continue;
-                }
-                Ok(decided) => break decided,
-            };
-            warning.log(&reason);
-            waiting_for.send_replace(reason);
-            tokio::time::sleep(POLL_INTERVAL).await;
-        };
-        self.configure(config, stored.as_ref(), size, &step);
+        let volume = stored.as_ref().map(|ident| Volume::read(config, ident, &self.names)).transpose()?;
+        let (facts, step) = self.take_steps(&config.data_dir, volume, waiting_for).await?;
+        self.configure(config, facts.volume.and(stored.as_ref()), facts.size, &step);
         Ok(())
     }
 
-    /// Returns the size of the set and the next step, or the reason why the pod cannot decide yet.
-    async fn decide(&self, stored: Option<&StoreIdent>, discarded: Option<NodeId>) -> Result<(usize, Step), String> {
-        let (size, recorded) = match tokio::try_join!(self.size(), self.recorded_cluster()) {
-            Ok(set) => set,
-            // A member must start while the API server is down.
-            Err(_) if stored.is_some_and(|stored| stored.cluster.is_some()) => (0, None),
-            Err(error) => return Err(error.to_string()),
+    /// Waits until the cluster that this pod has just bootstrapped is the recorded cluster of the set. Returns false if
+    /// the pod must start again instead.
+    pub(crate) async fn record_bootstrap(
+        &self,
+        ident: &StoreIdent,
+        data_dir: &Path,
+        waiting_for: &watch::Sender<String>,
+    ) -> Result<bool, ServiceError> {
+        let (facts, _) = self.take_steps(data_dir, Some(Volume::unused(ident)), waiting_for).await?;
+        Ok(facts.volume.is_some())
+    }
+
+    /// Returns the first step that starts a node, with its facts.
+    async fn take_steps(
+        &self,
+        data_dir: &Path,
+        mut volume: Option<Volume>,
+        waiting_for: &watch::Sender<String>,
+    ) -> Result<(Facts, Step), ServiceError> {
+        let (mut discarded, mut warning) = (None, Warning::default());
+        loop {
+            self.announce(&volume.map_or(PodState::Blank, Volume::state));
+            let (facts, api_error) = self.gather(volume, discarded).await;
+            let reason = match (next_step(&facts), api_error) {
+                (Step::Wait(Obstacle::UnknownRecord), Some(error)) => Some(error.to_string()),
+                (Step::Wait(obstacle), _) => Some(obstacle.to_string()),
+                (Step::MarkReplaced, _) => {
+                    volume.iter_mut().try_for_each(|volume| volume.mark_replaced(data_dir))?;
+                    None
+                }
+                (Step::Discard, _) => {
+                    discarded = volume.take();
+                    tracing::warn!(
+                        node = discarded.map(|it| it.node.0),
+                        "discarding the data of a node that is no member"
+                    );
+                    volume::discard(data_dir)?;
+                    None
+                }
+                (Step::Remove { through, node }, _) => {
+                    tracing::warn!(node = node.0, "this pod has no data, so it removes its former self");
+                    let error = self.remove(&self.endpoint(through), node.0).await.err();
+                    error.map(|error| format!("this pod has not removed its former self, node {node}: {error}"))
+                }
+                (Step::Record { cluster, expected }, _) => {
+                    self.replace_record(expected, cluster).await.err().map(|error| error.to_string())
+                }
+                (step @ (Step::Bootstrap | Step::BootstrapAlone(_) | Step::Join(_)), _) => return Ok((facts, step)),
+            };
+            if let Some(reason) = reason {
+                warning.log(&reason);
+                waiting_for.send_replace(reason);
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Asks Kubernetes, and then the other pods.
+    async fn gather(&self, volume: Option<Volume>, discarded: Option<Volume>) -> (Facts, Option<ApiError>) {
+        let ((size, record), error) = match tokio::try_join!(self.size(), self.record()) {
+            Ok(set) => (set, None),
+            Err(error) => ((volume.map_or(0, |volume| volume.size), Record::Unknown), Some(error)),
         };
-        let survey = self.survey(size).await;
-        Ok((size, next_step(&self.names, Facts { stored, discarded, size, survey, recorded })))
+        let ordinal = self.names.ordinal;
+        let is_name_taken = async { volume.is_none() && matches!(self.ask(ordinal).await, PodState::Runs(_)) };
+        let (survey, is_name_taken) = tokio::join!(self.survey(size), is_name_taken);
+        (Facts { ordinal, volume, discarded, size, record, survey, is_name_taken }, error)
     }
 
     fn configure(&self, config: &mut NodeConfig, stored: Option<&StoreIdent>, size: usize, step: &Step) {
@@ -173,7 +117,7 @@ impl Pod {
                 let endpoints = self.others(size).map(|other| self.endpoint(other)).collect();
                 (config.node, config.engine, config.join) = (node, None, Some(Join { endpoints, learner: false }));
             }
-            Step::Wait(_) | Step::Discard | Step::Remove { .. } | Step::Record(_) => {
+            Step::Wait(_) | Step::Discard | Step::Remove { .. } | Step::Record { .. } | Step::MarkReplaced => {
                 unreachable!("{step:?} does not start a node")
             }
         }
@@ -188,33 +132,9 @@ impl Pod {
         loop {
             tokio::time::sleep(2 * POLL_INTERVAL).await;
             let Ok(size) = self.size().await else { continue };
-            if size != config.peers.len() + 1 || !matches!(self.survey(size).await, Survey::Silent) {
+            if size != config.peers.len() + 1 || self.survey(size).await.shows_cluster() {
                 return;
             }
         }
     }
 }
-
-/// Deletes a data directory. It is renamed first, because a half-deleted directory would look damaged.
-fn discard(data_dir: &Path) -> Result<(), ServiceError> {
-    let what = format!("cannot rename {}, which must be a subdirectory of a writable volume", data_dir.display());
-    std::fs::rename(data_dir, discarded_path(data_dir)).map_err(ServiceError::io(what))?;
-    remove_discarded(data_dir)
-}
-
-fn remove_discarded(data_dir: &Path) -> Result<(), ServiceError> {
-    let path = discarded_path(data_dir);
-    match std::fs::remove_dir_all(&path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        outcome => outcome.map_err(ServiceError::io(format!("cannot delete {}", path.display()))),
-    }
-}
-
-fn discarded_path(data_dir: &Path) -> PathBuf {
-    let mut name = data_dir.file_name().unwrap_or_default().to_owned();
-    name.push(".discarded");
-    data_dir.with_file_name(name)
-}
-
-#[cfg(test)]
-mod tests;

@@ -55,6 +55,7 @@ use axum::middleware::{from_fn, from_fn_with_state};
 use axum::routing::{any, get};
 use kv_api::protocol::ErrorCode;
 use kv_core::Service;
+use tokio::sync::watch::Receiver;
 
 use context::Context;
 use errors::ApiError;
@@ -73,10 +74,17 @@ pub fn router(service: Arc<Service>) -> Router {
 }
 
 /// Returns the routes of a node that is still starting. Every request except for the web page and `/health/live` gets
-/// status 503, with the current value of `waiting_for` as its message.
-pub fn waiting_router(waiting_for: tokio::sync::watch::Receiver<String>) -> Router {
+/// status 503, with the current value of `waiting_for` as its message. The exception is `/v1/pod`, where other pods
+/// read the JSON in `pod_state`, if there is any.
+pub fn waiting_router(waiting_for: Receiver<String>, pod_state: Receiver<Option<String>>) -> Router {
     let waiting = move || async move { ApiError::new(ErrorCode::NoLeader, waiting_for.borrow().clone()) };
+    let no_state = waiting.clone();
+    let pod = move || async move {
+        let error = no_state().await;
+        pod_state.borrow().clone().map(context::json).ok_or(error)
+    };
     Router::new()
+        .route("/v1/pod", get(pod))
         .route("/health/live", get(health::live_without_cluster))
         .route("/", get(page::page))
         .fallback(waiting)

@@ -278,7 +278,7 @@ async fn every_response_has_a_request_id() {
 #[tokio::test]
 async fn a_node_without_a_cluster_says_what_it_waits_for() {
     let (saying, waiting_for) = tokio::sync::watch::channel("waiting for node 2".to_owned());
-    let router = waiting_router(waiting_for);
+    let router = waiting_router(waiting_for, tokio::sync::watch::channel(None).1);
     for word in ["waiting for node 2", "waiting for node 3"] {
         saying.send_replace(word.to_owned());
         let response =
