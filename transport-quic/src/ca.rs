@@ -216,14 +216,16 @@ fn parameters(subject: &str, names: Vec<String>, valid_days: u32) -> Result<Cert
 /// Creates a directory that only its owner can access. An existing directory is not changed.
 pub(crate) fn create_dir(dir: &Path) -> Result<(), TransportError> {
     use std::os::unix::fs::DirBuilderExt;
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(|source| TransportError::File {
+    let missing = Vec::from_iter(dir.ancestors().take_while(|path| path.file_name().is_some() && !path.exists()));
+    let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
+    created.and_then(|()| missing.into_iter().try_for_each(sync_name)).map_err(|source| TransportError::File {
         action: "cannot create the directory",
         path: dir.to_owned(),
         source,
     })
 }
 
-/// Atomically writes a file that only its owner can access.
+/// Atomically and durably writes a file that only its owner can access.
 pub(crate) fn write_private(path: &Path, content: &str) -> Result<(), TransportError> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(format!(".{}", std::process::id()));
@@ -236,9 +238,15 @@ pub(crate) fn write_private(path: &Path, content: &str) -> Result<(), TransportE
         }
         file.write_all(content.as_bytes())?;
         file.sync_all()?;
-        fs::rename(temporary, path)
+        fs::rename(temporary, path)?;
+        sync_name(path)
     };
     write().map_err(|source| TransportError::File { action: "cannot write", path: path.to_owned(), source })
+}
+
+/// Makes the name of a file or a directory durable.
+fn sync_name(path: &Path) -> std::io::Result<()> {
+    std::path::absolute(path)?.parent().map_or(Ok(()), |parent| fs::File::open(parent)?.sync_all())
 }
 
 fn read(path: &Path) -> Result<String, TransportError> {

@@ -1,9 +1,14 @@
 //! Runs a command on a Tokio runtime.
 
 use std::io;
+use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use tokio::runtime::Builder;
+
+/// How long the end of a command waits for abandoned blocking calls. A name lookup cannot be cancelled, and takes many
+/// seconds while DNS is silent.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Builds the runtime with I/O and timers, and runs `task` on it.
 ///
@@ -12,5 +17,8 @@ use tokio::runtime::Builder;
 /// # Errors
 /// The operating system's error if it cannot create the runtime's threads or file descriptors.
 pub fn block_on(mut builder: Builder, task: LocalBoxFuture<'_, ()>) -> io::Result<()> {
-    builder.enable_all().build().map(|runtime| runtime.block_on(task))
+    let runtime = builder.enable_all().build()?;
+    runtime.block_on(task);
+    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
+    Ok(())
 }

@@ -46,10 +46,14 @@ pub struct TlsFiles {
 }
 
 impl TlsFiles {
-    /// Returns the paths of `ca.pem`, `client.pem` and `client.key` in `dir`.
+    /// Returns the paths of `ca.pem`, `client.pem` and `client.key` in `dir`. If `dir` has `tls.crt` instead, as a
+    /// mounted Secret of Kubernetes does, returns the paths of `ca.crt`, `tls.crt` and `tls.key`. Blocks on the disk.
     pub fn in_dir(dir: impl AsRef<Path>) -> TlsFiles {
         let dir = dir.as_ref();
-        TlsFiles { ca: dir.join("ca.pem"), cert: dir.join("client.pem"), key: dir.join("client.key") }
+        let files =
+            |[ca, cert, key]: [&str; 3]| TlsFiles { ca: dir.join(ca), cert: dir.join(cert), key: dir.join(key) };
+        let (own, secret) = (files(["ca.pem", "client.pem", "client.key"]), files(["ca.crt", "tls.crt", "tls.key"]));
+        if !own.cert.exists() && secret.cert.exists() { secret } else { own }
     }
 
     /// Returns the paths of the files that this user's development nodes create on their first start. They are in

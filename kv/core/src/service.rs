@@ -1,6 +1,7 @@
 //! Connects the parts of the service.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use consensus_api::ReplicatedLog;
 use kv_machine::KvReader;
@@ -84,6 +85,7 @@ impl Service {
     /// the metrics history, and keeps `etcd_url` published. With `wants_vote`, a learner that has never voted also
     /// requests its promotion to voter.
     pub async fn run(&self, wants_vote: bool, etcd_url: Option<String>) {
+        self.status.wants_vote.store(wants_vote, Ordering::Relaxed);
         tokio::join!(
             self.space.run(),
             self.metrics.record_history(),

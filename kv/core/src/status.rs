@@ -4,6 +4,7 @@ mod leader;
 mod readiness;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use consensus_api::{EngineStatus, EventStream, NodeId, ReplicaStatus};
 use kv_api::protocol::{Consistency, MemberReply};
@@ -20,13 +21,22 @@ pub struct Status {
     space: Arc<SpaceMonitor>,
     certificates: Certificates,
     probes: Probes,
+    /// Whether the node has joined in order to vote.
+    pub(crate) wants_vote: AtomicBool,
     quorum_reads: Arc<SharedBarrier>,
 }
 
 impl Status {
     pub(crate) fn new(backend: Arc<Backend>, space: Arc<SpaceMonitor>, certificates: Certificates) -> Status {
         let quorum_reads = SharedBarrier::new(backend.clone(), Consistency::Linearizable);
-        Status { backend, space, certificates, probes: Probes::default(), quorum_reads }
+        Status {
+            backend,
+            space,
+            certificates,
+            probes: Probes::default(),
+            wants_vote: AtomicBool::new(false),
+            quorum_reads,
+        }
     }
 
     /// Returns the state of the engine and of the log.

@@ -5,6 +5,7 @@
 //! entry and takes the leader's reply to it, which tells a lagging node from a missing quorum.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,7 +29,8 @@ impl Status {
     /// Checks that a write through this node would succeed now.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] if the node is not a member, has stalled or lags; otherwise the error of the probe.
+    /// [`Error::Unavailable`] if the node is not a member, has stalled, lags or still waits for its vote; otherwise
+    /// the error of the probe.
     pub async fn check_ready(&self) -> Result<(), Error> {
         let (backend, status) = (&self.backend, self.replica());
         if !backend.settings.identity.is_in(&status.engine.membership) {
@@ -41,6 +43,10 @@ impl Status {
             false => Err(Failure::Log(Rejection::NoLeader.into())),
             true => self.probes.share(&backend.log).await,
         };
+        // Otherwise Kubernetes could stop the next pod while the cluster has one voter fewer.
+        if outcome.is_ok() && self.wants_vote.load(Ordering::Relaxed) && !self.has_voted() {
+            return Err(Error::Unavailable("this node has joined, but does not vote yet; retry later".to_owned()));
+        }
         outcome.map_err(|failure| match (stall(self.replica().stalls, STALL_MIN), failure) {
             (Some(reason), _) => Error::Unavailable(reason),
             (None, Failure::Log(error)) => backend.read_error(error),
@@ -50,6 +56,11 @@ impl Status {
                 applied.0, committed.0
             )),
         })
+    }
+
+    fn has_voted(&self) -> bool {
+        let (members, node) = (self.backend.applied_members(), self.backend.node());
+        members.latest.is_voter(node) || members.voted.contains_key(&node)
     }
 }
 
