@@ -39,12 +39,23 @@ tls:
   # Further DNS names under which clients reach the nodes.
   extraNames: []
   # A Secret with ca.crt, tls.crt and tls.key. Its certificate needs the usages serverAuth and clientAuth, and the names
-  # *.NAME-pods.NAMESPACE.svc, NAME.NAMESPACE.svc and localhost.
+  # *.NAME-pods.NAMESPACE.svc, NAME.NAMESPACE.svc and localhost. Its authority should sign only the nodes and their clients.
   existingSecret: ""
   certManager:
-    # An issuer of cert-manager that provides ca.crt, for example {kind: ClusterIssuer, name: private-ca}. The nodes trust every
-    # certificate of its authority.
+    # cert-manager makes an authority for this release alone, in the Issuer NAME. Request the certificates of clients from it.
+    enabled: false
+    # An Issuer in this namespace to use instead, for example {name: quorate-ca}. It must provide ca.crt.
     issuerRef: {}
+    # Every holder of a certificate from the nodes' authority has full access. So any other kind of issuer, such as a
+    # ClusterIssuer, needs this confirmation.
+    trustAllCertificatesOfIssuer: false
+
+# Only the nodes reach each other's UDP port. The policy has an effect only if the network plugin enforces it.
+networkPolicy:
+  enabled: true
+  # The sources that may reach the client ports besides the release's own pods, for example [{podSelector: {}}] for this
+  # namespace. Include Prometheus. An empty list allows all sources.
+  clients: []
 
 clusterDomain: cluster.local
 

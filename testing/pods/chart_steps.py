@@ -1,10 +1,12 @@
 """The steps on a running release. Each begins and ends with three ready pods, and the runner checks the history."""
 
 import json
+import shutil
 import signal
 import time
 
 import page
+import processes
 from checks import expect, expect_equal, wait_for
 from release import is_ready, restarts
 
@@ -183,6 +185,79 @@ def restore(release):
     expect_equal(release.request("GET", "/v1/kv/after-the-backup"), None, "a key that was written after the backup")
 
 
+def apiserver_outage(release):
+    ids = release.settle(3)
+    with release.machine.unreachable_apiserver():
+        release.shell("kubectl delete pods --selector $nodes --grace-period=1")
+        expect_equal(release.settle(3), ids, "the node ids")
+
+
+def copy_files(source, target):
+    shutil.rmtree(target, ignore_errors=True)
+    processes.run(["cp", "--archive", source, target])
+
+
+def expect_waiting(release, ordinals, words):
+    def waits(ordinal):
+        address = release.pods().get(ordinal, {}).get("status", {}).get("podIP")
+        expect(address, f"pod {ordinal} to have an address", address)
+        status, text = release.send("PUT", "/v1/kv/greeting", "former cluster", address=address)
+        assert status != 200, f"pod {ordinal} has acknowledged a write"
+        expect(words in text, f"pod {ordinal} to say '{words}'", text)
+        return True
+
+    for ordinal in ordinals:
+        wait_for(f"pod {ordinal} to wait", lambda: waits(ordinal), timeout_s=120)
+
+
+def former_volumes(release):
+    """After the step `restore`, pod 0 is the only founder of the former cluster, as a successor would be."""
+    cluster, saved = release.recorded_cluster(), release.machine.directory / "var" / f"{release.name}-former"
+    release.request("GET", "/v1/kv/greeting", address=release.pods()[1]["status"]["podIP"])
+    release.stop()
+    for ordinal in 0, 2:
+        copy_files(release.data_dir(ordinal), f"{saved}-{ordinal}")
+    release.shell(page.commands("Recover from that volume") + ",replicas=3")
+    expect_new_cluster(release, cluster)
+    cluster = release.recorded_cluster()
+    release.stop()
+    for ordinal in 0, 2:
+        copy_files(release.data_dir(ordinal), f"{saved}-new-{ordinal}")
+        copy_files(f"{saved}-{ordinal}", release.data_dir(ordinal))
+    # A majority of the former cluster starts without the record.
+    with release.machine.unreachable_apiserver():
+        release.start()
+        expect_waiting(release, [0, 2, 1], "API server")
+        release.signal(1, signal.SIGSTOP)
+    # It gets the record while the only pod of the new cluster is silent.
+    expect_waiting(release, [0, 2], "has replaced")
+    release.signal(1, signal.SIGCONT)
+    with release.machine.unreachable_apiserver():
+        for ordinal in 0, 2:
+            kill(release, ordinal)
+        expect_waiting(release, [0, 2], "has replaced")
+    expect_equal(release.recorded_cluster(), cluster, "the id of the cluster")
+    release.stop()
+    copy_files(f"{saved}-new-2", release.data_dir(2))
+    release.shell("kubectl delete pvc/data-quorate-0; change replicas=3")
+    release.settle(3)
+
+
+def copied_volumes(release):
+    cluster = release.recorded_cluster()
+    release.request("GET", "/v1/kv/greeting", address=release.pods()[1]["status"]["podIP"])
+    directories = [release.data_dir(ordinal) for ordinal in range(3)]
+    for directory in directories:
+        copy_files(directory, directory.with_name("copy"))
+    release.stop()
+    for directory in directories:
+        copy_files(directory.with_name("copy"), directory)
+    release.start()
+    wait_for("advice to recover", lambda: "recover a new" in release.shell("kubectl logs quorate-1 || true"), 120)
+    release.run("Recover from that volume")
+    expect_new_cluster(release, cluster)
+
+
 STEPS = {
     "install": install,
     "rolling-update": rolling_update,
@@ -191,7 +266,10 @@ STEPS = {
     "reinstall": reinstall,
     "scaling": scaling,
     "dns-outage": dns_outage,
+    "api-outage": apiserver_outage,
     "switch": engine_switch,
     "lost-majority": lost_majority,
     "restore": restore,
+    "former-volumes": former_volumes,
+    "copied-volumes": copied_volumes,
 }

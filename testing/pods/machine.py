@@ -16,9 +16,12 @@ from apiserver import Apiserver
 from checks import Failure, wait_for
 from processes import Process
 
+# Whether the pods and the Services have only IPv6 addresses.
+IS_IPV6 = "PODS_IPV6" in os.environ
 # The address that `Apiserver` advertises. The kubelet and CoreDNS use it too.
-ADDRESS = "203.0.113.1"
-SERVICES, PODS = "10.96.0.0/24", "10.244.0.0/24"
+ADDRESS = "2001:db8::1" if IS_IPV6 else "203.0.113.1"
+SERVICES, PODS = ("fd00:96::/112", "fd00:244::/64") if IS_IPV6 else ("10.96.0.0/24", "10.244.0.0/24")
+ANYWHERE = "::/0" if IS_IPV6 else "0.0.0.0/0"
 STORE = "127.0.0.1:2379"
 
 CONTAINERD = """
@@ -114,9 +117,9 @@ class Machine:
     def start(self):
         for command in (
             "link add machine type bridge",
-            f"address add {ADDRESS}/24 dev machine",
+            f"address add {ADDRESS}/64 dev machine nodad" if IS_IPV6 else f"address add {ADDRESS}/24 dev machine",
             "link set machine up",
-            "route add default dev machine",
+            f"route add {ANYWHERE} dev machine",
         ):
             processes.run(["ip", *command.split()])
         # If Docker had to turn forwarding on, it would also drop the packets of all other bridges.
@@ -132,7 +135,7 @@ class Machine:
 
     def start_containerd(self):
         self.archive, pause = image.build(self.options.kv_service, self.options.base, Path("/var/lib"))
-        addresses = {"type": "host-local", "subnet": PODS, "routes": [{"dst": "0.0.0.0/0"}]}
+        addresses = {"type": "host-local", "subnet": PODS, "routes": [{"dst": ANYWHERE}]}
         bridge = {"type": "bridge", "bridge": "pods", "isGateway": True, "hairpinMode": True, "ipam": addresses}
         cni = self.write("cni/pods.conflist", {"cniVersion": "0.4.0", "name": "pods", "plugins": [bridge]})
         self.launch(
@@ -206,6 +209,16 @@ class Machine:
             yield
         finally:
             self.dns.signal(signal.SIGCONT)
+
+    @contextlib.contextmanager
+    def unreachable_apiserver(self):
+        """Keeps the pods from reaching the apiserver. The kubelet and CoreDNS still reach it."""
+        rule = ["INPUT", "-i", "pods", "-p", "tcp", "--dport", str(self.api.port), "-j", "DROP"]
+        processes.run(["iptables", "--insert", *rule])
+        try:
+            yield
+        finally:
+            processes.run(["iptables", "--delete", *rule])
 
     def serve(self):
         while True:

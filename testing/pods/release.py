@@ -93,6 +93,17 @@ class Release(Namespace):
     def uids(self):
         return {ordinal: pod["metadata"]["uid"] for ordinal, pod in self.pods().items()}
 
+    def data_dir(self, ordinal):
+        claim = self.api.get(f"{self.path}/persistentvolumeclaims/data-quorate-{ordinal}")
+        return Path("/var/lib/volumes") / claim["metadata"]["uid"] / "data"
+
+    def stop(self):
+        self.shell("change replicas=0; kubectl wait --for=delete pods --selector $nodes --timeout=2m")
+
+    def start(self):
+        """Starts three pods, and does not wait until they are ready."""
+        self.shell("helm upgrade quorate deploy/chart --reset-then-reuse-values --set replicas=3")
+
     def signal(self, ordinal, number):
         flag = f"--advertise=quorate-{ordinal}.quorate-pods.{self.name}.svc:".encode()
         for path in Path("/proc").glob("[0-9]*/cmdline"):

@@ -23,13 +23,13 @@ import page
 import processes
 import values
 from checks import Failure, expect_equal
-from machine import Machine
+from machine import IS_IPV6, Machine
 from release import Release
 from store import ENGINES
 
 TARGET = page.ROOT / "target"
 STEPS_WITHOUT_ENGINE = {"values": values.every_combination_is_accepted, "image": docker.image_runs_with_any_user}
-STEPS = [*STEPS_WITHOUT_ENGINE, *chart_steps.STEPS, "compose"]
+STEPS = [*STEPS_WITHOUT_ENGINE, *chart_steps.STEPS, "compose", "ipv6"]
 # A file of each Debian package that the test needs.
 PACKAGES = {
     "containerd": "containerd",
@@ -127,9 +127,12 @@ def run_steps(options):
     machine = Machine(options, options.in_sandbox)
     if not run_step("", "start", machine.start):
         return ["start"]
+    engines = ENGINES if options.engine == "all" else [options.engine]
+    if IS_IPV6:
+        return [step for engine in engines for step in run_chart_steps(machine, engine, ["install", "lost-volume"])]
     chosen = [name for name in STEPS_WITHOUT_ENGINE if name in options.steps]
     failed = [name for name in chosen if not run_step("", name, lambda: STEPS_WITHOUT_ENGINE[name](machine))]
-    for engine in ENGINES if options.engine == "all" else [options.engine]:
+    for engine in engines:
         failed += run_chart_steps(machine, engine, [name for name in chart_steps.STEPS if name in options.steps])
         if "compose" in options.steps and not run_step(
             engine, "compose", lambda: docker.compose_runs_three_nodes(machine, engine)
@@ -162,7 +165,12 @@ def run_in_sandbox(options):
 def main():
     options = parse_options()
     if not options.in_sandbox:
-        sys.exit(run_in_sandbox(options))
+        status = run_in_sandbox(options) if set(options.steps) != {"ipv6"} else 0
+        if "ipv6" in options.steps:
+            print("The following steps run on a machine whose pods have only IPv6.")
+            os.environ["PODS_IPV6"] = "1"
+            status = run_in_sandbox(options) or status
+        sys.exit(status)
     if failed := run_steps(options):
         sys.exit(f"failed: {', '.join(failed)}")
 

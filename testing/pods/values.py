@@ -10,7 +10,7 @@ from checks import Failure, expect, expect_equal
 from page import ROOT
 from release import Namespace
 
-CERTIFICATES = ("", "tls.existingSecret=mine", "tls.certManager.issuerRef.name=mine")
+CERTIFICATES = ("", "tls.existingSecret=mine", "tls.certManager.enabled=true", "tls.certManager.issuerRef.name=mine")
 JOBS = (
     "",
     "restore.file=a.snap",
@@ -23,11 +23,13 @@ OPTIONS = (
     "tls.extraNames={kv.example},clusterDomain=example,backup.enabled=true,recover.stopAtHole=true,prometheus.podMonitor=true,"
     "prometheus.rules=true,prometheus.labels.team=a,antiAffinity.mode=required,nodeSelector.disk=ssd,tolerations[0].operator=Exists,"
     "priorityClassName=high,podAnnotations.a=b,imagePullSecrets[0].name=registry,resources.limits=null,"
+    "networkPolicy.clients[0].podSelector.matchLabels.app=web,"
     "podSecurityContext.runAsUser=null,podSecurityContext.runAsGroup=null,podSecurityContext.fsGroup=null"
 )
 REJECTED = {
     "engine=zab": "engine",
     "replica=5": "replica",
+    "tls.certManager.issuerRef.kind=ClusterIssuer,tls.certManager.issuerRef.name=shared": "full access",
     "recover.confirm=true": "without recover.pod",
     "restore.file=a.snap,recover.pod=quorate-1": "choose one",
     "tls.existingSecret=mine,tls.certManager.issuerRef.name=mine": "choose one",
@@ -35,6 +37,7 @@ REJECTED = {
 # The test defines these kinds without their schemas.
 KINDS = {
     "Certificate": "cert-manager.io",
+    "Issuer": "cert-manager.io",
     "PodMonitor": "monitoring.coreos.com",
     "PrometheusRule": "monitoring.coreos.com",
 }

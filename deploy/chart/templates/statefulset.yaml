@@ -39,12 +39,12 @@ spec:
             - --pods=kubernetes
             - --engine={{ .Values.engine }}
             - --data-dir=/var/lib/quorate/data
-            - --listen=0.0.0.0:7001
-            - --http=0.0.0.0:8001
+            - --listen=[::]:7001
+            - --http=[::]:8001
             - --advertise={{ $host }}:7001
             - --http-name={{ include "quorate.serviceNames" . }},{{ $host }}.{{ .Values.clusterDomain }}
             {{- if .Values.etcd.enabled }}
-            - --etcd=0.0.0.0:{{ .Values.etcd.port }}
+            - --etcd=[::]:{{ .Values.etcd.port }}
             {{- end }}
             {{- range .Values.extraArgs }}
             - {{ quote . }}

@@ -2,9 +2,43 @@
 {{- $secret := include "quorate.tlsSecret" . }}
 {{- $pods := print "*." (include "quorate.podDomain" .) }}
 {{- $names := concat (list $pods (print $pods "." .Values.clusterDomain) "localhost") (include "quorate.serviceNames" . | splitList ",") }}
-{{- if .Values.tls.certManager.issuerRef }}
+{{- $manager := .Values.tls.certManager }}
+{{- if or $manager.enabled $manager.issuerRef }}
 {{- if .Values.tls.existingSecret }}
-{{- fail "tls.existingSecret and tls.certManager.issuerRef are both set; choose one" }}
+{{- fail "tls.existingSecret and tls.certManager are both set; choose one" }}
+{{- end }}
+{{- if not (or (eq ($manager.issuerRef.kind | default "Issuer") "Issuer") $manager.trustAllCertificatesOfIssuer) }}
+{{- fail "every service with a certificate from tls.certManager.issuerRef would have full access; use tls.certManager.enabled=true instead, or confirm with tls.certManager.trustAllCertificatesOfIssuer=true" }}
+{{- end }}
+{{- if not $manager.issuerRef }}
+apiVersion: cert-manager.io/v1
+kind: Issuer
+metadata:
+  name: {{ .Release.Name }}-self-signed
+  labels: {{- $labels | nindent 4 }}
+spec: {selfSigned: {}}
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata:
+  name: {{ .Release.Name }}-ca
+  labels: {{- $labels | nindent 4 }}
+spec:
+  isCA: true
+  secretName: {{ .Release.Name }}-ca
+  issuerRef: {name: {{ .Release.Name }}-self-signed}
+  commonName: {{ .Release.Name }}-ca
+  privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Never}
+  duration: 87600h
+---
+apiVersion: cert-manager.io/v1
+kind: Issuer
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{- $labels | nindent 4 }}
+spec:
+  ca: {secretName: {{ .Release.Name }}-ca}
+---
 {{- end }}
 apiVersion: cert-manager.io/v1
 kind: Certificate
@@ -13,7 +47,7 @@ metadata:
   labels: {{- $labels | nindent 4 }}
 spec:
   secretName: {{ $secret }}
-  issuerRef: {{ toJson .Values.tls.certManager.issuerRef }}
+  issuerRef: {{ toJson ($manager.issuerRef | default (dict "name" .Release.Name)) }}
   commonName: {{ .Release.Name }}
   dnsNames: {{ toJson $names }}
   ipAddresses: [127.0.0.1]
