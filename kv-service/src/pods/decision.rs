@@ -125,7 +125,7 @@ fn with_blank_volume(facts: &Facts) -> Step {
     let Some((through, members)) = facts.confirmed() else { return facts.bootstrap_if_new() };
     match members.at(facts.ordinal) {
         // The place was free when this pod discarded a member's data. Two pods would remove each other for ever.
-        Some(_) if facts.discarded.is_some_and(|volume| volume.cluster.is_some()) => Step::Wait(Obstacle::Displaced),
+        Some(_) if facts.was_member() => Step::Wait(Obstacle::Displaced),
         Some(_) if facts.is_name_taken => Step::Wait(Obstacle::NameTaken),
         Some(node) => Step::Remove { through, node },
         None => Step::Join(joiner_id(facts.ordinal, members.version, facts.discarded.map(|volume| volume.node))),
@@ -185,6 +185,11 @@ impl Facts {
         self.ordinal < self.size
     }
 
+    /// Returns whether this process has discarded the data of a member.
+    fn was_member(&self) -> bool {
+        self.discarded.is_some_and(|volume| volume.cluster.is_some())
+    }
+
     /// Returns members that a quorum has confirmed, with the pod that has sent them.
     fn confirmed(&self) -> Option<(usize, &Members)> {
         self.survey
@@ -194,7 +199,7 @@ impl Facts {
 
     fn bootstrap_if_new(&self) -> Step {
         let is_new = matches!(self.record, Record::Absent | Record::NotKept) && !self.survey.shows_cluster();
-        if is_new { Step::Bootstrap } else { Step::Wait(Obstacle::NoQuorum) }
+        if is_new && !self.was_member() { Step::Bootstrap } else { Step::Wait(Obstacle::NoQuorum) }
     }
 
     /// Returns `step` if all other pods respond, and none could start another cluster than `own`.
