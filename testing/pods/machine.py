@@ -119,7 +119,8 @@ class Machine:
             "link add machine type bridge",
             f"address add {ADDRESS}/64 dev machine nodad" if IS_IPV6 else f"address add {ADDRESS}/24 dev machine",
             "link set machine up",
-            f"route add {ANYWHERE} dev machine",
+            # kubeadm ignores an IPv6 default route that has no gateway.
+            "route add ::/0 via 2001:db8::2 dev machine" if IS_IPV6 else "route add default dev machine",
         ):
             processes.run(["ip", *command.split()])
         # If Docker had to turn forwarding on, it would also drop the packets of all other bridges.
@@ -170,7 +171,8 @@ class Machine:
         flags = f"--kubeconfig={self.kubeconfig()}", "--secure-port=0", "--leader-elect=false"
         plugins = "--flex-volume-plugin-dir=/var/lib/volume-plugins"
         self.launch("kube-controller-manager", *flags, plugins, f"--root-ca-file={certificates.ca}")
-        self.launch("kube-scheduler", *flags)
+        # A pod that has missed the event of its claim's binding would wait for five minutes.
+        self.launch("kube-scheduler", *flags, "--pod-max-in-unschedulable-pods-duration=10s")
 
     def start_node(self):
         kubeconfig = self.kubeconfig()
