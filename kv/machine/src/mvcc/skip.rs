@@ -47,8 +47,12 @@ impl<'a> Skipper<'a> {
         if self.part.as_ref().is_none_or(|(part, _)| !part.numbers().contains(&numbers.start)) {
             // A watch that is nearly up to date reads from memory.
             let is_worthwhile = numbers.end - numbers.start >= PART_CHANGES && *self.keys != KeyRange::default();
-            if !self.history.may_block || !is_worthwhile {
+            if !is_worthwhile {
                 return Ok((None, numbers.end));
+            }
+            // Changing to a thread that may wait for a part costs less than visiting all its changes.
+            if !self.history.may_block {
+                return Err(ReadError::Removed);
             }
             self.enter_part(numbers.start, part_end)?;
         }

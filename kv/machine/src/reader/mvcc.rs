@@ -85,7 +85,7 @@ impl KvReader {
     }
 
     /// Like [`events`](KvReader::events), but never waits for a disk. Returns `None` if it would have to wait, if a
-    /// revision has thousands of changes, or if a compaction affects the page.
+    /// page would visit thousands of changes, or if a compaction affects the page.
     pub fn events_recent(&self, query: &EventQuery) -> Option<EventPage> {
         if self.store.try_read()?.compacted() >= Some(query.from_revision) {
             return None;
