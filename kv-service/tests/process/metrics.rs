@@ -143,6 +143,13 @@ async fn the_usual_alert_of_etcd_fires_without_a_leader() {
         |text: String| text.lines().find_map(|line| line.strip_prefix("etcd_server_has_leader ")).unwrap().to_owned();
     let healthy = scrape(&cluster);
     assert!(healthy.contains(r#"grpc_method="Put",grpc_code="OK"} 1"#), "{healthy}");
+    for series in [
+        "grpc_server_started_total{",
+        "etcd_network_client_grpc_sent_bytes_total ",
+        "etcd_network_peer_sent_bytes_total ",
+    ] {
+        assert!(healthy.lines().any(|line| line.starts_with(series) && !line.ends_with(" 0")), "{series}");
+    }
     let healthy = has_leader(healthy);
     cluster.kill(2);
     let alone =

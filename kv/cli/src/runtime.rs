@@ -22,3 +22,21 @@ pub fn block_on(mut builder: Builder, task: LocalBoxFuture<'_, ()>) -> io::Resul
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use super::*;
+
+    #[test]
+    fn a_command_ends_although_a_blocking_call_hangs() {
+        let ((release, released), (start, started)) = (mpsc::channel(), mpsc::channel());
+        let command = async move {
+            tokio::task::spawn_blocking(move || (start.send(()), released.recv_timeout(30 * SHUTDOWN_TIMEOUT)));
+            started.recv().unwrap();
+        };
+        block_on(Builder::new_current_thread(), Box::pin(command)).unwrap();
+        assert!(release.send(()).is_ok(), "the command has waited for the call");
+    }
+}

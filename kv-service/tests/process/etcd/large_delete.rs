@@ -86,7 +86,7 @@ async fn a_large_range_delete_stays_within_the_memory_limit(engine: &'static str
     for (id, before) in before {
         let additional_mb = (memory_bytes(cluster.pid(id), "VmHWM:") - before) >> 20;
         println!("node {id}: {} MiB before, {additional_mb} MiB more", before >> 20);
-        assert!(additional_mb < 160, "node {id} has needed {additional_mb} MiB more");
+        assert!(additional_mb < 128, "node {id} has needed {additional_mb} MiB more");
     }
 
     cluster.kill_all();

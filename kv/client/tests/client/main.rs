@@ -3,3 +3,4 @@
 
 mod http;
 mod native;
+mod tls_files;
