@@ -22,7 +22,7 @@ use std::time::Duration;
 use consensus_api::{ClusterId, SeededRandom};
 use kv_api::SessionId;
 use runtime::time::Instant;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use super::addresses::Addresses;
 use super::clock;
@@ -73,8 +73,8 @@ pub(super) struct Driver {
     /// The replaced links that still have outstanding requests, or whose node may turn out to have stalled.
     draining: Vec<Link>,
     stall_tolerance: StallTolerance,
-    /// Each running watch holds a reference.
-    watches: Arc<()>,
+    /// Each running watch holds a reference, and notifies the driver when it starts.
+    watches: Arc<Notify>,
     attempt: Option<Attempt>,
     /// The requests with lower ids were submitted before the last attempt to connect began.
     first_id_after_dial: u64,
@@ -87,6 +87,8 @@ pub(super) struct Driver {
     switch_due: Instant,
     /// The earliest time of the next attempt to move to the leader.
     leader_due: Instant,
+    /// The earliest time of an attempt while the client has no request and no watch.
+    idle_due: Instant,
     failures: u32,
     /// The number of unhealthy nodes that the client has left since it last received responses without a node failure.
     unhealthy_count: u32,
@@ -126,6 +128,7 @@ impl Driver {
             dial_due: now,
             switch_due: now,
             leader_due: now,
+            idle_due: now,
             failures: 0,
             unhealthy_count: 0,
             suspended: clock::SuspendClock::start(),
@@ -137,7 +140,7 @@ impl Driver {
     }
 
     /// Returns the handle that a watch upgrades and holds, so that the driver probes an otherwise idle connection.
-    pub(super) fn watches(&self) -> Weak<()> {
+    pub(super) fn watches(&self) -> Weak<Notify> {
         Arc::downgrade(&self.watches)
     }
 
@@ -177,6 +180,7 @@ impl Driver {
                     }
                 }
                 outcome = dialing::finished(&mut self.attempt) => self.on_dialed(outcome),
+                () = self.watches.notified(), if dial_due.is_some() => {}
                 () = &mut timer => {}
             }
         }
@@ -275,6 +279,7 @@ impl Driver {
             ServerMessage::Leader(leader) if is_active => {
                 self.set_leader(leader);
                 self.leader_due = now;
+                self.delay_idle_dial(now);
             }
             ServerMessage::Members(members) if is_active => self.set_members(&members),
             ServerMessage::Leader(_)
@@ -303,7 +308,7 @@ impl Drop for Driver {
 }
 
 /// Returns what the client expects from the node of a link.
-fn expected(tracker: &RequestTracker<Caller>, watches: &Arc<()>, link: &Link) -> Expected {
+fn expected(tracker: &RequestTracker<Caller>, watches: &Arc<Notify>, link: &Link) -> Expected {
     match tracker.in_flight(link.id) {
         0 if Arc::strong_count(watches) > 1 => Expected::Changes,
         0 => Expected::Nothing,

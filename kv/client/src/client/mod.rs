@@ -55,7 +55,7 @@ struct Inner {
     dialer: Arc<dial::Dialer>,
     submissions: Arc<Submissions>,
     status: seen::Receiver<DriverStatus>,
-    watches: Weak<()>,
+    watches: Weak<tokio::sync::Notify>,
     watch_links: watch_link::WatchLinks,
     window: Arc<Semaphore>,
     request_timeout: Duration,

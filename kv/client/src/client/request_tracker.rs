@@ -250,6 +250,10 @@ impl<W: Waiter> RequestTracker<W> {
         !self.ready.is_empty() || (!self.unnumbered.is_empty() && self.session.can_allocate())
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.pending.is_empty()
+    }
+
     /// Takes the next request to send. Writes that waited for a number come first.
     fn pop_ready(&mut self) -> Option<u64> {
         let unnumbered = if self.session.can_allocate() { self.unnumbered.pop_front() } else { None };

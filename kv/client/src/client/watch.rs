@@ -174,7 +174,7 @@ struct WatchTask {
 impl WatchTask {
     async fn run(mut self) {
         // The driver probes the node while this reference exists.
-        let _registration = self.client.inner.watches.upgrade();
+        let _registration = self.client.inner.watches.upgrade().inspect(|driver| driver.notify_one());
         self.client.inner.submissions.notify();
         let mut attempts = 0;
         loop {

@@ -31,6 +31,8 @@ const SWITCH_BACKOFF: Backoff = Backoff { min: Duration::from_millis(250), max: 
 /// The head start of the other addresses over an endpoint that may be a load balancer. It grows while that endpoint leads
 /// back to the same node, because it may only be another name of a node that is nearer than the others.
 const BALANCER_BACKOFF: Backoff = Backoff { min: Duration::from_millis(50), max: Duration::from_secs(2) };
+/// The longest time for which a client without requests and watches postpones a new connection.
+const IDLE_DELAY_MAX_MS: u64 = 1000;
 /// The maximum number of links that drain at a time.
 const DRAINING_MAX: usize = 4;
 
@@ -109,7 +111,14 @@ impl Driver {
         let is_at_once = now < self.switch_due;
         self.dial_due = if is_at_once && self.unhealthy_count > 0 { self.switch_due } else { now };
         self.unhealthy_count += u32::from(is_at_once);
+        self.delay_idle_dial(now);
         self.status.send_modify(|status| status.connection = None);
+    }
+
+    /// All clients learn of a crash or a new leader together. If the idle clients connected at once, their handshakes
+    /// would delay the clients that have a request.
+    pub(super) fn delay_idle_dial(&mut self, now: Instant) {
+        self.idle_due = now + Duration::from_millis(self.random.next_u64() % IDLE_DELAY_MAX_MS);
     }
 
     fn reason(&self, now: Instant) -> Option<Reason> {
@@ -156,7 +165,8 @@ impl Driver {
         };
         self.attempt = self.attempt.take().filter(continues);
         let reason = reason.filter(|_| self.attempt.is_none())?;
-        let due = self.due(&reason);
+        let is_idle = self.tracker.is_empty() && Arc::strong_count(&self.watches) == 1;
+        let due = if is_idle { self.due(&reason).max(self.idle_due) } else { self.due(&reason) };
         if now < due {
             return Some(due);
         }
