@@ -234,6 +234,12 @@ pub enum Input<M> {
     },
     /// Start an election at this node even if there is a leader. Leases are still honoured.
     Campaign,
+    /// The transport has [evidence](crate::Transport::next_crash_hint) that the process of this peer has ended. The hint
+    /// may be false or late, so safety must not depend on it.
+    CrashHint {
+        /// The peer.
+        peer: NodeId,
+    },
     /// This write, and every write before it, is durable.
     Persisted {
         /// The id of the latest durable write.
@@ -284,6 +290,7 @@ impl<M> Input<M> {
             Input::SwitchEngine { id, to } => Input::SwitchEngine { id, to },
             Input::Abandon { ids, fence } => Input::Abandon { ids, fence },
             Input::Campaign => Input::Campaign,
+            Input::CrashHint { peer } => Input::CrashHint { peer },
             Input::Persisted { write } => Input::Persisted { write },
             Input::Applied { through } => Input::Applied { through },
             Input::EntriesRead { id, entries } => Input::EntriesRead { id, entries },

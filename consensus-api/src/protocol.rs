@@ -161,6 +161,11 @@ pub enum ProtocolInput<M> {
     },
     /// Start an election at this node even if there is a leader. Leases are still honoured.
     Campaign,
+    /// The leader has probably crashed, so do not wait for its timeout. A protocol may ignore this input.
+    SuspectLeader {
+        /// Whether it is this node's turn to start an election, as after a timeout.
+        campaigns: bool,
+    },
     /// Give up leadership and become a follower.
     StepDown,
     /// A [suspended](Leadership::is_suspended) leader leads again in the same ballot, because a write quorum responds.

@@ -61,6 +61,13 @@ pub trait Transport: Send + Sync + 'static {
     /// Only one task may call this. Cancelling the call loses no messages.
     async fn receive(&self, batch: &mut Vec<Incoming>) -> bool;
 
+    /// Waits for evidence that the process of a peer has ended, such as a closed port, and returns that peer. If it is
+    /// the leader, the election then starts without waiting for a timeout. A hint may be false, late, repeated or missing.
+    /// Only one task may call this. By default there are no hints.
+    async fn next_crash_hint(&self) -> NodeId {
+        std::future::pending().await
+    }
+
     /// Sets the peers: connects to new members and disconnects from removed members.
     fn set_membership(&self, membership: &Membership);
 

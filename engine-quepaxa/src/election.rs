@@ -104,6 +104,13 @@ impl QuePaxaProtocol {
         self.activate_config();
     }
 
+    /// Stops waiting for the leader, and tells the peers. The claims have [turns](Self::election_deadline) of their own.
+    pub(crate) fn suspect_leader(&mut self) {
+        if self.followed().is_some() {
+            (self.leader_expires_at, self.heartbeat_at) = (self.now, self.now);
+        }
+    }
+
     /// Steps down so that another node leads. Without the wait, the first voter in the order would succeed itself.
     pub(crate) fn on_step_down(&mut self) {
         self.election.abstains_until = self.now + self.config.timing.election_timeout;

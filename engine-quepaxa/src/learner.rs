@@ -13,6 +13,7 @@
 use std::collections::BTreeMap;
 
 use consensus_api::{Ballot, BallotRange, Limits, LogIndex, NodeId, WriteId};
+use engine_core::PEER_ROLLED_BACK;
 
 use crate::QuePaxaProtocol;
 use crate::log::Decision;
@@ -63,7 +64,7 @@ impl QuePaxaProtocol {
         self.proposer.finish(slot);
         let decision = Decision { value, id: Some(id) };
         let known = self.learner.decisions.entry(slot).or_insert_with(|| decision.clone());
-        assert!(known.value == decision.value, "{slot} has decided two values");
+        assert!(known.value == decision.value, "{slot} has decided two values; {PEER_ROLLED_BACK}");
     }
 
     /// Learns the decisions whose values this node has, while there is memory for them. Catch-up fetches the others.
@@ -146,7 +147,11 @@ impl QuePaxaProtocol {
         match first.remove_entry() {
             (first, Page::Entries(entries)) => {
                 for entry in entries.iter().skip((next.0 - first.0) as usize) {
-                    assert_eq!(entry.ballot.round, epoch.round, "{} was decided in another epoch", entry.index);
+                    assert_eq!(
+                        entry.ballot.round, epoch.round,
+                        "{} was decided in another epoch; {PEER_ROLLED_BACK}",
+                        entry.index
+                    );
                     let id = (entry.ballot.node != NodeId::NONE).then_some(ValueId::Leader);
                     self.decide_next(Decision { value: Value::of(entry), id });
                     if self.log.epoch() != epoch {

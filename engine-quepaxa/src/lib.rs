@@ -215,6 +215,7 @@ impl Protocol for QuePaxaProtocol {
             ProtocolInput::Message { from, message } => self.on_message(from, message),
             ProtocolInput::ReadIndex { context, .. } => self.quorum_reads.push(context),
             ProtocolInput::Campaign => self.campaign(),
+            ProtocolInput::SuspectLeader { .. } => self.suspect_leader(),
             ProtocolInput::StepDown => self.on_step_down(),
             ProtocolInput::Persisted { write } => self.on_persisted(write),
             ProtocolInput::EntriesRead { id, entries } => self.on_entries_read(id, entries),

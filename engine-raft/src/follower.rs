@@ -14,7 +14,8 @@
 //! and until then another leader's entries may be at those indexes. Only entries that an `Append` of this term has
 //! matched, or that this node has acknowledged in this term, are known to equal the leader's.
 
-use consensus_api::{Ballot, LogIndex, NodeId};
+use consensus_api::{Ballot, LogIndex, NodeId, REPLACE_NODE};
+use engine_core::PEER_ROLLED_BACK;
 
 use crate::RaftProtocol;
 use crate::message::{Append, AppendOutcome, AppendReply, Conflict, Heartbeat, HeartbeatReply, Message};
@@ -73,7 +74,7 @@ impl RaftProtocol {
         let own = self.log.ballot_at(prev.index);
         if prev.index <= self.log.commit() {
             let agrees = own.is_none_or(|ballot| ballot.round == prev.ballot.round);
-            assert!(agrees, "the leader's log contradicts the committed entry {}", prev.index);
+            assert!(agrees, "the leader's log contradicts the committed entry {}; {PEER_ROLLED_BACK}", prev.index);
             return None;
         }
         if own.is_some_and(|ballot| ballot.round == prev.ballot.round) {
@@ -111,7 +112,11 @@ impl RaftProtocol {
     fn learn_match_index(&mut self, match_index: LogIndex) {
         let last = self.log.last_index();
         if last > LogIndex::ZERO {
-            assert!(match_index <= last, "{match_index} was acknowledged, but the log ends at {last}");
+            assert!(
+                match_index <= last,
+                "{match_index} was acknowledged, but the log ends at {last}, so this node's volume was rolled back or \
+                 has lost writes; {REPLACE_NODE}"
+            );
             self.follower.verified = self.follower.verified.max(match_index);
         }
     }

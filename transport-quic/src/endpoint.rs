@@ -18,7 +18,7 @@ use tracing::debug;
 use crate::config::{LinkTiming, REPLICATION_STREAMS_MAX, TransportLimits};
 use crate::datagram_size;
 use crate::error::TransportError;
-use crate::runtime::QuicRuntime;
+use crate::runtime::{self, QuicRuntime};
 use crate::tls::NodeTls;
 
 /// The maximum number of connections that wait to be accepted.
@@ -43,24 +43,25 @@ const LOSS_ROUND_TRIPS: f32 = 1.5;
 /// The maximum number of streams for the lanes of a peer.
 const STREAMS_MAX: u32 = (Lane::ALL.len() - 1 + REPLICATION_STREAMS_MAX) as u32;
 
-/// Opens the endpoint. Also returns the configuration for outgoing connections.
+/// Opens the endpoint. Also returns the configuration for outgoing connections, and the socket.
 pub(crate) async fn open(
     listen: &str,
     node: NodeId,
     tls: &NodeTls,
     limits: &TransportLimits,
     timing: &LinkTiming,
-) -> Result<(Endpoint, ClientConfig), TransportError> {
+) -> Result<(Endpoint, ClientConfig, Arc<runtime::Socket>), TransportError> {
     let address = resolve(listen).await?;
     let bind_error = |source: io::Error| match source.kind() {
         io::ErrorKind::AddrInUse => TransportError::AddressInUse { address: listen.to_owned() },
         _ => TransportError::Bind { address: listen.to_owned(), source },
     };
     let (server, client) = configs(node, tls, limits, timing)?;
-    let socket = open_socket(address, limits.socket_buffer_bytes).map_err(bind_error)?;
-    let endpoint = Endpoint::new(endpoint_config(), Some(server), socket, Arc::new(QuicRuntime));
+    let socket = open_socket(address, limits.socket_buffer_bytes).and_then(runtime::Socket::new).map_err(bind_error)?;
+    let endpoint =
+        Endpoint::new_with_abstract_socket(endpoint_config(), Some(server), socket.clone(), Arc::new(QuicRuntime));
     let endpoint = endpoint.map_err(bind_error)?;
-    Ok((endpoint, client))
+    Ok((endpoint, client, socket))
 }
 
 /// Returns the settings that all connections of the endpoint share.

@@ -54,9 +54,12 @@ mod address_limit;
 mod ca;
 mod cert_info;
 mod cert_name;
+#[cfg(target_os = "linux")]
+mod closed_ports;
 mod cluster_version;
 mod config;
 mod counters;
+mod crash_hints;
 mod datagram_size;
 #[allow(clippy::disallowed_methods)] // Called before the start.
 pub mod dev_certs;

@@ -5,8 +5,9 @@ use std::io::{self, IoSliceMut};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, UdpPoller};
@@ -15,6 +16,10 @@ use tokio::net::UdpSocket;
 use tokio::time::{Sleep, sleep_until};
 
 use crate::datagram_size::RECEIVE_SEGMENTS_MAX;
+
+/// How long a connection waits after it has found the socket's buffer full. tokio's readiness does not suffice: after
+/// an ICMP error it reports the socket as writable for ever.
+const FULL_BUFFER_PAUSE: Duration = Duration::from_millis(1);
 
 #[derive(Debug)]
 pub(crate) struct QuicRuntime;
@@ -29,8 +34,7 @@ impl Runtime for QuicRuntime {
     }
 
     fn wrap_udp_socket(&self, socket: std::net::UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
-        let state = UdpSocketState::new((&socket).into())?;
-        Ok(Arc::new(Socket { io: UdpSocket::from_std(socket)?, state }))
+        Ok(Socket::new(socket)?)
     }
 }
 
@@ -64,9 +68,18 @@ impl AsyncTimer for LazyTimer {
 }
 
 #[derive(Debug)]
-struct Socket {
-    io: UdpSocket,
+pub(crate) struct Socket {
+    pub(crate) io: UdpSocket,
     state: UdpSocketState,
+    /// Whether a send has found the buffer full since a connection last waited.
+    was_full: AtomicBool,
+}
+
+impl Socket {
+    pub(crate) fn new(socket: std::net::UdpSocket) -> io::Result<Arc<Socket>> {
+        let state = UdpSocketState::new((&socket).into())?;
+        Ok(Arc::new(Socket { io: UdpSocket::from_std(socket)?, state, was_full: AtomicBool::new(false) }))
+    }
 }
 
 impl AsyncUdpSocket for Socket {
@@ -75,7 +88,11 @@ impl AsyncUdpSocket for Socket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        self.io.try_io(Interest::WRITABLE, || self.state.send((&self.io).into(), transmit))
+        // An ICMP error for one peer fails the next send to any peer, so the datagram gets a second attempt.
+        let send = || {
+            self.state.try_send((&self.io).into(), transmit).or_else(|_| self.state.send((&self.io).into(), transmit))
+        };
+        self.io.try_io(Interest::WRITABLE, send).inspect_err(|_| self.was_full.store(true, Ordering::Relaxed))
     }
 
     /// Receives a batch of datagrams. Fewer datagrams than buffers mean that the socket is empty, which saves a system
@@ -136,7 +153,15 @@ impl std::fmt::Debug for SendPoller {
 impl UdpPoller for SendPoller {
     fn poll_writable(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let socket = self.socket.clone();
-        let waiting = self.waiting.get_or_insert_with(|| Box::pin(async move { socket.io.writable().await }));
+        let waiting = self.waiting.get_or_insert_with(|| {
+            Box::pin(async move {
+                if socket.was_full.load(Ordering::Relaxed) {
+                    socket.was_full.store(false, Ordering::Relaxed);
+                    Box::pin(tokio::time::sleep(FULL_BUFFER_PAUSE)).await;
+                }
+                socket.io.writable().await
+            })
+        });
         let writable = ready!(waiting.as_mut().poll(context));
         self.waiting = None;
         Poll::Ready(writable)

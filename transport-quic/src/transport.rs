@@ -31,6 +31,7 @@ use crate::peers::policy::PeerPolicy;
 use crate::peers::starts::PeerStarts;
 use crate::peers::table::PeerTable;
 use crate::rejections::{Rejection, RejectionCause, Rejections};
+use crate::runtime::Socket;
 use crate::tls::{self, NodeTls};
 
 /// How long `close` waits until the peers are notified.
@@ -98,7 +99,7 @@ impl QuicTransport {
         if let Some(found) = service_address.as_ref().map(String::len).filter(|len| *len > SERVICE_ADDRESS_BYTES_MAX) {
             return Err(TransportError::ServiceAddressTooLong { found, limit: SERVICE_ADDRESS_BYTES_MAX });
         }
-        let (endpoint, client) = endpoint::open(&config.listen, node, &tls, &limits, &timing).await?;
+        let (endpoint, client, socket) = endpoint::open(&config.listen, node, &tls, &limits, &timing).await?;
         let bind_error = |source| TransportError::Bind { address: config.listen.clone(), source };
         let local = endpoint.local_addr().map_err(bind_error)?;
         let listen = if config.listen.ends_with(":0") { local.to_string() } else { config.listen };
@@ -115,6 +116,7 @@ impl QuicTransport {
             client: RwLock::new(client),
             tls,
             inbox: Inbox::new(limits.inbox_bytes_max),
+            crash_hints: Default::default(),
             limits,
             timing,
             peers: RwLock::new(PeerTable::new(PeerPolicy::new(hello, config.bootstrap_addresses))),
@@ -125,7 +127,7 @@ impl QuicTransport {
             other_clusters: watch::Sender::new(BTreeMap::new()),
         });
         context.peers.write().dial_known(&context);
-        let acceptor = tokio::spawn(incoming::accept(Arc::clone(&context))).abort_handle();
+        let acceptor = tokio::spawn(listen_on(socket, Arc::clone(&context))).abort_handle();
         info!(node = node.0, address = %local, "listening for peers");
         Ok(QuicTransport { context, acceptor, local })
     }
@@ -287,6 +289,10 @@ impl Transport for QuicTransport {
         self.context.inbox.receive(batch).await
     }
 
+    async fn next_crash_hint(&self) -> NodeId {
+        self.context.crash_hints.take().await
+    }
+
     fn set_membership(&self, membership: &Membership) {
         self.context.peers.write().set_members(&self.context, None, membership);
     }
@@ -302,6 +308,18 @@ impl Drop for QuicTransport {
     fn drop(&mut self) {
         self.stop();
     }
+}
+
+/// Accepts connections, and turns the closed ports of connected peers into hints.
+#[cfg_attr(not(target_os = "linux"), allow(unused_variables))]
+async fn listen_on(socket: Arc<Socket>, context: Arc<Context>) {
+    let watching = async {
+        #[cfg(target_os = "linux")]
+        if let Err(error) = crate::closed_ports::watch(&socket.io, |address| context.on_closed_port(address)).await {
+            tracing::warn!(%error, "cannot read ICMP errors, so only a timeout detects a crashed leader");
+        }
+    };
+    tokio::join!(incoming::accept(context.clone()), watching);
 }
 
 /// Returns a random incarnation. It is never zero, because zero means that no hello was received yet.

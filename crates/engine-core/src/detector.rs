@@ -137,6 +137,13 @@ impl FailureDetector {
         self.heard_at = None;
     }
 
+    /// Lets the timer expire now, unless it waits for the disk.
+    pub fn expire(&mut self, now: MonoTime) {
+        if self.ballot_changed_at.is_none() {
+            self.deadline = self.deadline.min(now);
+        }
+    }
+
     /// Returns when the follower will campaign, unless it hears from the leader first.
     pub fn deadline(&self) -> MonoTime {
         self.deadline

@@ -72,6 +72,15 @@ impl ElectionGuard {
         self.is_disk_stalled = is_stalled;
     }
 
+    /// Records a [`ProtocolInput::SuspectLeader`](consensus_api::ProtocolInput::SuspectLeader). During a lease grant the
+    /// timer keeps its random deadline, or all voters would campaign together when their grants expire.
+    pub fn suspect_leader(&mut self, campaigns: bool, now: MonoTime) {
+        self.timer.forget_leader();
+        if campaigns && self.may_vote_for_itself(now) {
+            self.timer.expire(now);
+        }
+    }
+
     /// Returns whether this node may start a campaign, forced or not.
     pub fn may_campaign(&self) -> bool {
         !self.is_disk_stalled

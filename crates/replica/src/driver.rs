@@ -342,6 +342,7 @@ impl<E: Engine> Driver<E> {
         let PeerMessage { from, content } = message;
         match content {
             PeerContent::Engine(message) => return Ok(Some(Input::Message { from, message })),
+            PeerContent::CrashHint => return Ok(Some(Input::CrashHint { peer: from })),
             PeerContent::AppliedHashes(report) => {
                 let EngineStatus { membership, leader, .. } = self.core.engine().status();
                 if membership.contains(from) {

@@ -143,7 +143,8 @@ impl fmt::Display for Divergence {
             Difference::Entries => write!(
                 f,
                 "this node has applied other entries up to index {index} than node {peer}, so a disk has lost or \
-                 changed entries"
+                 changed entries, or a volume was rolled back; copy this node's directory first, because it may have \
+                 the only copy of acknowledged writes"
             )?,
             Difference::State => write!(
                 f,

@@ -24,10 +24,14 @@ pub(crate) struct PeerMessage<M> {
 
 pub(crate) enum PeerContent<M> {
     Engine(M),
+    /// The transport has evidence that the peer has crashed.
+    CrashHint,
     AppliedHashes(HashReport),
     EarlyReply(EarlyReplyMessage),
     LogSummary(LogSummary),
-    SnapshotWanted { at_least: LogIndex },
+    SnapshotWanted {
+        at_least: LogIndex,
+    },
 }
 
 /// Runs until the transport is closed or the engine's task has ended. If the engine falls behind, this waits, and the
@@ -38,11 +42,33 @@ pub(crate) async fn run<E: Engine>(
     tasks: SyncSender<TransferTask>,
     watchdog: Arc<Watchdog>,
 ) {
+    tokio::select! {
+        biased;
+        () = pass_messages::<E>(&*transport, &inbox, &tasks, &watchdog) => {}
+        () = pass_crash_hints(&*transport, &inbox) => {}
+    }
+}
+
+async fn pass_crash_hints<M>(transport: &dyn Transport, inbox: &Sender<PeerMessage<M>>) {
+    loop {
+        let from = transport.next_crash_hint().await;
+        if inbox.send(PeerMessage { from, content: PeerContent::CrashHint }).await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn pass_messages<E: Engine>(
+    transport: &dyn Transport,
+    inbox: &Sender<PeerMessage<E::Message>>,
+    tasks: &SyncSender<TransferTask>,
+    watchdog: &Watchdog,
+) {
     let mut batch = Vec::new();
     while transport.receive(&mut batch).await {
         let began = clock::now();
         for incoming in batch.drain(..) {
-            match decode::<E::Message>(&incoming, &tasks) {
+            match decode::<E::Message>(&incoming, tasks) {
                 Ok(None) => {}
                 Ok(Some(content)) => {
                     if inbox.send(PeerMessage { from: incoming.from, content }).await.is_err() {

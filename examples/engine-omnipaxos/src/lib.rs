@@ -95,7 +95,10 @@ impl Protocol for OmniPaxosProtocol {
     fn step(&mut self, now: MonoTime, input: ProtocolInput<Message>) {
         self.now = now;
         match input {
-            ProtocolInput::Tick | ProtocolInput::ResumeLeadership | ProtocolInput::Clock { .. } => {}
+            ProtocolInput::Tick
+            | ProtocolInput::SuspectLeader { .. }
+            | ProtocolInput::ResumeLeadership
+            | ProtocolInput::Clock { .. } => {}
             ProtocolInput::DiskStalled { is_stalled } => {
                 self.is_disk_stalled = is_stalled;
                 return;

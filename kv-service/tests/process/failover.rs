@@ -145,6 +145,32 @@ async fn each_role_change_is_logged_with_its_time_in_microseconds(engine: &'stat
     }
 }
 
+/// The election timeout is longer than the put may take.
+#[cfg(target_os = "linux")]
+async fn a_killed_leader_is_replaced_without_a_timeout(engine: &'static str) {
+    let mut cluster = Cluster::start_with(engine, 3, &["--election-timeout-ms=20000"]).await;
+    let leader = cluster.leader().await;
+    let client = cluster.http_client(&cluster.others(leader));
+    client.put_until_ok("k", "before").await;
+    for id in cluster.running() {
+        cluster
+            .wait_for_members(id, "all nodes are connected", |all| all.members.iter().all(|it| it.http.is_some()))
+            .await;
+    }
+    cluster.kill(leader);
+    let since = Instant::now();
+    client.put("k", "after").await.unwrap();
+    cluster.leader().await;
+    assert!(since.elapsed() < Duration::from_secs(5), "{:?}", since.elapsed());
+}
+
+#[cfg(target_os = "linux")]
+mod with_icmp {
+    use super::*;
+
+    tests!(each_engine: [a_killed_leader_is_replaced_without_a_timeout]);
+}
+
 tests!(
     each_engine: [
         no_acknowledged_write_is_lost_when_nodes_are_killed,

@@ -164,6 +164,10 @@ impl Transport for Greeter {
         is_open
     }
 
+    async fn next_crash_hint(&self) -> NodeId {
+        self.transport.next_crash_hint().await
+    }
+
     fn set_membership(&self, membership: &Membership) {
         self.transport.set_membership(membership);
     }

@@ -208,6 +208,7 @@ impl Cluster {
     pub fn power_off(&self, id: NodeId) {
         self.tcp.vanish(&self.host_name(id));
         self.kill(id);
+        self.peers.mark_host_dead(id);
         self.members[&id].store.get().inspect(|store| store.tables().crash(0));
     }
 

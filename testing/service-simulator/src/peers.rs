@@ -49,6 +49,10 @@ struct State {
     links: BTreeMap<Direction, Link>,
     /// The inbox and the HTTP address of each running node.
     running: BTreeMap<NodeId, (mpsc::UnboundedSender<Incoming>, String)>,
+    /// Where each node gets its crash hints.
+    hints: BTreeMap<NodeId, mpsc::UnboundedSender<NodeId>>,
+    /// The nodes whose host is down too, and so reports no closed port.
+    dead_hosts: BTreeSet<NodeId>,
     traffic: BTreeMap<NodeId, Traffic>,
     random: SeededRandom,
 }
@@ -82,10 +86,12 @@ struct Message {
 
 impl PeerNetwork {
     pub(crate) fn new() -> PeerNetwork {
-        let (links, running, traffic) = Default::default();
+        let (links, running, hints, dead_hosts, traffic) = Default::default();
         PeerNetwork(Arc::new(Mutex::new(State {
             links,
             running,
+            hints,
+            dead_hosts,
             traffic,
             random: SeededRandom::new(runtime::random()),
         })))
@@ -116,15 +122,29 @@ impl PeerNetwork {
         replication_streams: usize,
     ) -> PeerTransport {
         let (sender, inbox) = mpsc::unbounded_channel();
-        self.0.lock().running.insert(node, (sender, http));
+        let ((hint_sender, hints), mut state) = (mpsc::unbounded_channel(), self.0.lock());
+        state.running.insert(node, (sender, http));
+        state.hints.insert(node, hint_sender);
+        state.dead_hosts.remove(&node);
         PeerTransport {
             node,
             network: self.clone(),
             inbox: inbox.into(),
+            hints: hints.into(),
             members: Mutex::default(),
             costs,
             replication_streams,
         }
+    }
+
+    /// Tells the node `to` that `peer` has crashed, whether that is true or not.
+    pub fn hint_crash(&self, to: NodeId, peer: NodeId) {
+        // The node may have been killed.
+        let _ = self.0.lock().hints.get(&to).map(|hints| hints.send(peer));
+    }
+
+    pub(crate) fn mark_host_dead(&self, node: NodeId) {
+        self.0.lock().dead_hosts.insert(node);
     }
 
     /// Ends a node's connections, with the messages that wait for them.
@@ -196,6 +216,7 @@ pub(crate) struct PeerTransport {
     node: NodeId,
     network: PeerNetwork,
     inbox: tokio::sync::Mutex<mpsc::UnboundedReceiver<Incoming>>,
+    hints: tokio::sync::Mutex<mpsc::UnboundedReceiver<NodeId>>,
     members: Mutex<BTreeSet<NodeId>>,
     costs: Arc<Mutex<Costs>>,
     replication_streams: usize,
@@ -204,9 +225,13 @@ pub(crate) struct PeerTransport {
 #[async_trait]
 impl Transport for PeerTransport {
     fn send(&self, to: NodeId, lane: Lane, payload: Bytes) {
-        let State { links, running, traffic, random } = &mut *self.network.0.lock();
+        let State { links, running, dead_hosts, traffic, random, .. } = &mut *self.network.0.lock();
         let (link, bytes) = (links.entry((self.node, to)).or_default(), payload.len());
         let is_open = link.connection.is_connected(clock::now()) && link.queued_bytes < QUEUE_BYTES_MAX;
+        if is_open && !link.connection.is_cut() && !running.contains_key(&to) && !dead_hosts.contains(&to) {
+            let (network, node, round_trip) = (self.network.clone(), self.node, 2 * link.connection.path.delay_us);
+            schedule(Instant::now() + Duration::from_micros(round_trip), move || network.hint_crash(node, to));
+        }
         let Some((inbox, _)) = running.get(&to).filter(|_| is_open && self.members.lock().contains(&to)) else {
             return;
         };
@@ -228,6 +253,13 @@ impl Transport for PeerTransport {
         let count = self.inbox.lock().await.recv_many(batch, usize::MAX).await;
         spend(batch.iter().rev().take(count).map(|message| self.costs.lock().message(message.payload.len())).sum());
         count > 0
+    }
+
+    async fn next_crash_hint(&self) -> NodeId {
+        match self.hints.lock().await.recv().await {
+            Some(peer) => peer,
+            None => std::future::pending().await,
+        }
     }
 
     fn set_membership(&self, membership: &Membership) {

@@ -53,6 +53,8 @@ pub enum ReadPath {
 pub enum Event {
     Ticked(NodeId),
     Campaigned(NodeId),
+    /// The first node is told that the second node has crashed.
+    Hinted(NodeId, NodeId),
     Proposed(RequestId, bytes::Bytes),
     MembershipRequested(RequestId, Arc<Membership>),
     TransferRequested(RequestId, Option<NodeId>),

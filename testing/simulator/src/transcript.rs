@@ -118,6 +118,7 @@ fn cause(event: &Event) -> Option<String> {
     Some(match event {
         Event::Ticked(node) => format!("{node} ticks"),
         Event::Campaigned(node) => format!("{node} receives a request to campaign"),
+        Event::Hinted(node, peer) => format!("{node} receives a hint that {peer} has crashed"),
         Event::Proposed(id, data) => format!("{} receives proposal {id}: {}", id.origin, command(data)),
         Event::ReadRequested(id, ReadMode::Index) => format!("{} receives read {id}", id.origin),
         Event::ReadRequested(id, mode) => format!("{} receives read {id}, mode {}", id.origin, read_mode(*mode)),

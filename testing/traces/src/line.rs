@@ -52,7 +52,8 @@ pub(crate) fn recover(config: &EngineConfig, recovered: &Recovered) -> Value {
 pub(crate) fn input<M: Serialize>(input: &ProtocolInput<M>) -> Option<Value> {
     Some(match input {
         ProtocolInput::Clock { .. } | ProtocolInput::DiskStalled { .. } => return None,
-        ProtocolInput::Tick => json!({ "kind": "Tick" }),
+        // A suspicion only changes timers, which the specifications leave open.
+        ProtocolInput::Tick | ProtocolInput::SuspectLeader { .. } => json!({ "kind": "Tick" }),
         ProtocolInput::Message { from, message } => json!({ "kind": "Message", "from": from, "message": message }),
         ProtocolInput::ReadIndex { context, mode } => {
             json!({ "kind": "ReadIndex", "context": context, "mode": format!("{mode:?}") })

@@ -12,6 +12,7 @@ use super::starts::PeerStarts;
 use super::table::PeerTable;
 use crate::config::{LinkTiming, TransportLimits};
 use crate::counters::Counters;
+use crate::crash_hints::CrashHints;
 use crate::frame::Scope;
 use crate::handshake_rejection::HandshakeRejection;
 use crate::hello::Hello;
@@ -47,6 +48,7 @@ pub(crate) struct Context {
     pub(crate) peers: RwLock<PeerTable>,
     pub(crate) peer_starts: PeerStarts,
     pub(crate) inbox: Inbox,
+    pub(crate) crash_hints: CrashHints,
     pub(crate) counters: Arc<Counters>,
     pub(crate) rejections: Rejections,
     pub(crate) founders: watch::Sender<BTreeMap<NodeId, Founder>>,
@@ -69,6 +71,17 @@ impl Context {
         let peers = self.peers.read();
         let Hello { engine, cluster, .. } = *peers.policy.hello();
         cluster.map(|cluster| Scope { engine, cluster })
+    }
+
+    /// Adds a hint for the peer that is connected at this address, if there is one.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn on_closed_port(&self, address: std::net::SocketAddr) {
+        let canonical = |address: std::net::SocketAddr| (address.ip().to_canonical(), address.port());
+        let table = self.peers.read();
+        let mut links = table.peers.values().flat_map(|peer| peer.links());
+        if let Some(link) = links.find(|link| canonical(link.connection.remote_address()) == canonical(address)) {
+            self.crash_hints.add(link.hello.node);
+        }
     }
 
     /// Remembers an authenticated node that has dialed this node, if it belongs to a cluster that this node is not in.

@@ -217,6 +217,11 @@ impl Dialer {
         self.lanes.close();
         self.context.peers.write().remove_outgoing(link);
         let reason = link.connection.close_reason();
+        let has_stopped =
+            matches!(&reason, Some(ConnectionError::ApplicationClosed(close)) if close.error_code == CLOSE_DONE);
+        if is_restarted || has_stopped {
+            self.context.crash_hints.add(self.node);
+        }
         link.connection.close(CLOSE_DONE, b"no longer used");
         if is_restarted { LinkError::PeerReconnected } else { reason.unwrap_or(ConnectionError::LocallyClosed).into() }
     }

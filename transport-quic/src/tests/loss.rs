@@ -32,7 +32,7 @@ async fn relay(socket: UdpSocket, node: SocketAddr, drop_next: Arc<AtomicBool>) 
 async fn a_lost_last_packet_is_sent_again_sooner_than_the_default_ack_delay() {
     let mut cluster = TestCluster::new(1);
     let (limits, timing) = (TransportLimits::default(), LinkTiming::default());
-    let (one, _) = endpoint::open("127.0.0.1:0", NodeId(1), &cluster.tls(1), &limits, &timing).await.unwrap();
+    let (one, ..) = endpoint::open("127.0.0.1:0", NodeId(1), &cluster.tls(1), &limits, &timing).await.unwrap();
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     cluster.addresses.insert(NodeId(1), socket.local_addr().unwrap().to_string());
     let drop_next = Arc::new(AtomicBool::new(false));

@@ -28,6 +28,10 @@ fn a_restarted_peer_is_reached_before_its_old_connection_times_out() {
     killed_runtime.shutdown_timeout(Duration::from_secs(5));
     drop(two);
     assert!(one.peers()[&NodeId(2)].sending, "node 1 has not detected the failure");
+    if cfg!(target_os = "linux") {
+        let hint = async { tokio::time::timeout(Duration::from_secs(10), one.next_crash_hint()).await };
+        assert_eq!(runtime.block_on(hint), Ok(NodeId(2)), "a keep-alive meets the closed port");
+    }
 
     let again = runtime.block_on(bind(|| never_times_out(&cluster, 2)));
     assert_eq!(runtime.block_on(reach(&one, NodeId(2), &again)).from, NodeId(1));

@@ -26,8 +26,8 @@ use serde::{Deserialize, Serialize};
 use self::deferred::DeferredCommands;
 use self::hedged::HedgedCommands;
 use self::kept_commands::KeptCommands;
-pub use self::leadership::SLOW_DISK_HANDOVER;
-use self::leadership::{ApplyWait, CommitWait, Placement, QuorumProbe, Transfers};
+use self::leadership::{ApplyWait, CommitWait, Placement, QuorumProbe, Suspicion, Transfers};
+pub use self::leadership::{CRASH_HINTS, SLOW_DISK_HANDOVER};
 use self::reads::ReadBatches;
 use crate::apply_queue::ApplyQueue;
 use crate::detector::DiskActivity;
@@ -38,7 +38,7 @@ use crate::probe::{Probe, Reports};
 
 /// The options that every protocol has.
 const SHARED_OPTIONS: &[EngineOption] =
-    &[consensus_api::UNCOMMITTED_ENTRIES_MAX, consensus_api::INFLIGHT_MESSAGES_MAX, SLOW_DISK_HANDOVER];
+    &[consensus_api::UNCOMMITTED_ENTRIES_MAX, consensus_api::INFLIGHT_MESSAGES_MAX, SLOW_DISK_HANDOVER, CRASH_HINTS];
 
 /// The messages between the nodes of an engine.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -81,6 +81,7 @@ pub struct ProtocolEngine<P: Protocol> {
     apply_wait: Option<ApplyWait>,
     reports: Reports,
     quorum_probe: Option<QuorumProbe>,
+    suspicion: Option<Suspicion>,
     disk: DiskActivity,
     ticker: LogTicker,
     apply_queue: ApplyQueue,
@@ -133,6 +134,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
             apply_wait: None,
             reports: Reports::default(),
             quorum_probe: None,
+            suspicion: None,
             disk: DiskActivity::default(),
             ticker,
             apply_queue,
@@ -171,6 +173,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
             Input::TransferLeadership { id, to } => self.on_admin_request(id, AdminRequest::TransferLeadership(to)),
             Input::SwitchEngine { id, to } => self.on_admin_request(id, AdminRequest::SwitchEngine(to)),
             Input::Campaign => self.on_campaign(),
+            Input::CrashHint { peer } => self.on_crash_hint(peer),
             Input::Persisted { write } => {
                 self.apply_queue.persisted(write);
                 self.disk.record_persisted(write, self.now);
@@ -233,6 +236,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
             .min(self.tick_deadline())
             .min(self.transfer_deadline())
             .min(self.quorum_probe_deadline())
+            .min(self.suspicion_deadline())
     }
 
     fn status(&self) -> EngineStatus {
@@ -313,6 +317,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         self.protocol.step(self.now, input);
         self.follow_leadership();
         self.check_quorum_probe();
+        self.check_suspicion();
         self.check_leadership();
         self.check_tick();
     }

@@ -19,6 +19,7 @@ macro_rules! with_each_engine {
 }
 
 mod deadlines;
+mod failover;
 mod leases;
 mod members;
 mod seeds;

@@ -92,6 +92,7 @@ fn classify(event: &Event) -> (Kind, Option<NodeId>, String) {
         Event::Synced(node, _) => at(Kind::Sync, node, ""),
         Event::Ticked(node) => at(Kind::Timer, node, ""),
         Event::Campaigned(node) => at(Kind::Request, node, "campaign"),
+        Event::Hinted(node, _) => at(Kind::Request, node, "crash hint"),
         Event::Proposed(id, data) => at(Kind::Request, &id.origin, &format!("put {}", describe::command(data))),
         Event::ReadRequested(id, _) => at(Kind::Request, &id.origin, "read"),
         Event::MembershipRequested(id, _) => at(Kind::Request, &id.origin, "members"),

@@ -18,7 +18,7 @@ mod stalls;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use consensus_api::{NodeId, SeededRandom};
+use consensus_api::{Input, NodeId, SeededRandom};
 
 use crate::checks::Violation;
 use crate::disk::DiskError;
@@ -120,7 +120,7 @@ impl World {
                 self.free_for_fault(node)?;
             }
             if self.begin(planned, Some(node))? {
-                return Ok(true);
+                return self.hint_crash(planned, node).map(|()| true);
             }
         }
         Ok(false)
@@ -149,6 +149,18 @@ impl World {
         for node in freed.into_iter().chain(active.node) {
             if !self.faults.stopped_nodes.contains_key(&node) {
                 self.restart_if_usable(node)?;
+            }
+        }
+        active.node.map_or(Ok(()), |node| self.hint_crash(&active.planned, node))
+    }
+
+    /// With one fault in four, tells most nodes that its target has crashed. That happens when the fault begins and when it
+    /// ends, whatever its kind, so the hints are true, false and late.
+    fn hint_crash(&mut self, planned: &PlannedFault, peer: NodeId) -> Result<(), Violation> {
+        let mut random = SeededRandom::new(planned.seed);
+        for node in if planned.seed % 4 == 3 { self.ids() } else { Vec::new() } {
+            if random.below(4) > 0 && node != peer && self.process_mut(node).is_some_and(|process| !process.paused) {
+                self.input(node, Event::Hinted(node, peer), Input::CrashHint { peer })?;
             }
         }
         Ok(())

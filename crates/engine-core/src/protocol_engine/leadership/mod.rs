@@ -13,9 +13,10 @@
 //!
 //! An operator can also request a transfer. The protocol itself steps down if it sees a higher ballot, or hears no quorum
 //! for an election timeout ([`QuorumActivity`](crate::detector::QuorumActivity)). In the second case, a leader with a
-//! small write quorum is only suspended, and [`probes`] resumes it.
+//! small write quorum is only suspended, and [`probes`] resumes it. The followers replace a [`crashed_leader`].
 
 mod blocked_leader;
+mod crashed_leader;
 mod placement;
 mod probes;
 mod stalled_applier;
@@ -26,6 +27,8 @@ use consensus_api::{NodeId, Protocol, ProtocolInput};
 
 use self::blocked_leader::Blocking;
 pub(super) use self::blocked_leader::CommitWait;
+pub use self::crashed_leader::CRASH_HINTS;
+pub(super) use self::crashed_leader::Suspicion;
 use self::placement::ClusterView;
 pub(super) use self::placement::Placement;
 pub use self::placement::SLOW_DISK_HANDOVER;

@@ -120,8 +120,12 @@ impl<P: Protocol> ProtocolEngine<P> {
             Purpose::Resume => members.quorums().for_writes(self.config.write_quorum),
             Purpose::Campaign => members.quorums().for_elections(self.config.write_quorum),
         };
-        let has_reported = |node| self.reports.get(node).is_some_and(|it| it.requested_at() >= probe.started_at);
-        quorums.reached(|node| node == self.config.node || has_reported(node))
+        quorums.reached(|node| node == self.config.node || self.has_reported(node, probe.started_at))
+    }
+
+    /// Returns whether the node has responded to a probe that was sent at `since` or later.
+    pub(super) fn has_reported(&self, node: NodeId, since: MonoTime) -> bool {
+        self.reports.get(node).is_some_and(|report| report.requested_at() >= since)
     }
 
     pub(crate) fn quorum_probe_deadline(&self) -> MonoTime {
