@@ -100,6 +100,14 @@ impl RaftProtocol {
                 .reached(|node| node == self.config.node)
     }
 
+    pub(crate) fn suspect_leader(&mut self, campaigns: bool) {
+        self.guard.suspect_leader(campaigns, self.now);
+        self.check_election_timer();
+        if let RoleState::PreCandidate { follows_crash, .. } = &mut self.role {
+            *follows_crash = true;
+        }
+    }
+
     fn start_pre_vote(&mut self) {
         self.guard.timer.rearm(self.now);
         self.become_follower(None);
@@ -110,7 +118,7 @@ impl RaftProtocol {
         let ballot = Ballot::new(self.ballot.round + 1, self.config.node);
         let mut votes = Votes::default();
         votes.record(self.config.node, true);
-        self.role = RoleState::PreCandidate { ballot, votes };
+        self.role = RoleState::PreCandidate { ballot, votes, follows_crash: false };
         self.broadcast_to_voters(WriteId(0), Message::PreVote(PreVote { ballot, last: self.log.last() }));
     }
 
@@ -183,11 +191,16 @@ impl RaftProtocol {
     /// Counts the reply. If the voter's term is higher, enters that term and asks again at once. The retries terminate,
     /// because some node's term must have risen each time.
     pub(crate) fn on_pre_vote_reply(&mut self, from: NodeId, reply: PreVoteReply) {
-        let RoleState::PreCandidate { ballot, votes } = &mut self.role else { return };
+        let RoleState::PreCandidate { ballot, votes, follows_crash } = &mut self.role else { return };
         if reply.ballot != *ballot {
             return;
         }
         if !reply.granted && reply.promised.round >= reply.ballot.round {
+            // Right after a crash, a higher term is another voter's election. A campaign above it would depose the
+            // winner, and then lose to the winner's no-op.
+            if *follows_crash {
+                return;
+            }
             self.advance_term(reply.promised.round);
             return self.send_pre_votes();
         }

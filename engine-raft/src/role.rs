@@ -40,6 +40,8 @@ pub(crate) enum RoleState {
         /// The ballot that the campaign would have.
         ballot: Ballot,
         votes: Votes,
+        /// Whether the leader has just crashed.
+        follows_crash: bool,
     },
     Candidate {
         votes: Votes,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::common::*;
 use consensus_api::{Engine, HardState, Input, LogTime, Membership, NodeId, Role};
-use engine_raft::message::Message;
+use engine_raft::message::{Message, PreVoteReply};
 
 #[test]
 fn a_candidate_with_an_outdated_log_gets_no_vote() {
@@ -59,6 +59,25 @@ fn a_rejected_pre_vote_raises_the_candidates_term() {
         long.receive(2, response);
     }
     assert_eq!((long.ballot().round, long.role()), (6, Role::Candidate), "above the shorter log's term");
+}
+
+#[test]
+fn after_a_crash_a_node_does_not_campaign_above_another_candidate() {
+    let (mut node, mut other) = (RaftNode::blank(1), RaftNode::blank(2));
+    node.receive(3, heartbeat(1, 3, 0, 0, 1));
+    node.sync();
+    node.step(Input::CrashHint { peer: NodeId(3) });
+    node.sent_any().into_iter().filter(|sent| sent.0 == 2).for_each(|(_, probe)| other.receive_any(1, probe));
+    other.sent_any().into_iter().filter(|sent| sent.0 == 1).for_each(|(_, report)| node.receive_any(2, report));
+    assert!(matches!(node.sent_to(2)[..], [Message::PreVote(_)]));
+
+    node.receive(
+        2,
+        Message::PreVoteReply(PreVoteReply { ballot: ballot(2, 1), promised: ballot(2, 2), granted: false }),
+    );
+    node.receive(2, request_vote(2, 2, log_start()));
+    node.sync();
+    assert_eq!(node.sent_to(2), [vote(2, 2, true)]);
 }
 
 #[test]
