@@ -24,6 +24,7 @@ pub fn block_on(mut builder: Builder, task: LocalBoxFuture<'_, ()>) -> io::Resul
 }
 
 #[cfg(test)]
+#[allow(clippy::unwrap_used)]
 mod tests {
     use std::sync::mpsc;
 

@@ -76,12 +76,21 @@ pub fn run(arguments: BenchArgs) -> LocalBoxFuture<'static, Result<(), CliError>
     Box::pin(execute(arguments))
 }
 
+/// How long an interrupted run waits for its operations in flight.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
 async fn execute(arguments: BenchArgs) -> Result<(), CliError> {
     let mut generator = Generator::connect(arguments).await?;
     let mut stop = Stop::listen_in_terminal()?;
+    let in_flight = generator.pool.in_flight.clone();
+    let interrupted = async {
+        stop.requested().await;
+        // An abandoned put could arrive after the removal of its key.
+        let _ = runtime::time::timeout(DRAIN_TIMEOUT, in_flight.write()).await;
+    };
     let load = tokio::select! {
         biased;
-        _ = stop.requested() => None,
+        () = interrupted => None,
         load = async {
             generator.prepare().await?;
             generator.run().await
@@ -136,6 +145,7 @@ impl Generator {
             history: history.transpose()?.map(RefCell::new),
             expected: arguments.check.then(RefCell::default),
             retry_for: arguments.connection.timeout,
+            in_flight: Default::default(),
             conflicts: Cell::new(0),
             on_operation: Box::new(|| ()),
         };

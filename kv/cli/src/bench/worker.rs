@@ -1,6 +1,7 @@
 //! The workers. Each executes one operation at a time, when the pacer allows a start.
 
 use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +12,7 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use runtime::time::Instant;
 use runtime::time::{sleep, sleep_until};
+use tokio::sync::RwLock;
 
 use super::connections::{Connection, Connections, KEY_WORKERS};
 use super::expected::Expected;
@@ -44,6 +46,8 @@ pub(super) struct WorkerPool {
     pub(super) retry_for: Duration,
     /// Writes of read-modify-writes that failed because the key had changed.
     pub(super) conflicts: Cell<u64>,
+    /// Each operation holds a read lock, so the write lock waits for those in flight, and stops all others.
+    pub(super) in_flight: Rc<RwLock<()>>,
     /// It is called before each operation.
     pub(super) on_operation: Box<dyn Fn()>,
 }
@@ -155,6 +159,7 @@ impl Worker<'_> {
     async fn execute(&mut self, operation: Operation) -> (Instant, Result<(), Failure>) {
         let pool = self.pool;
         let connection = pool.connections.acquire(self.client).await;
+        let _in_flight = pool.in_flight.read().await;
         (pool.on_operation)();
         let sent = Instant::now();
         let outcome = match operation {
