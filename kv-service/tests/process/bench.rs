@@ -161,7 +161,7 @@ async fn every_client_has_its_connection_and_its_session_before_the_load_begins(
 /// An open loop counts the operations that should have started during the stall.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_open_loop_shows_the_stall_after_a_leader_failure() {
-    let mut cluster = Cluster::start("raft", 3).await;
+    let mut cluster = Cluster::start_with("raft", 3, &["--engine-option=crash-hints=false"]).await;
     let mut command = cluster.bench("--rate 400 --duration 4 --warmup 0 --reads 50 --keys 100 --progress");
     command.arg("--history").arg(cluster.history_file());
     let mut bench = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();

@@ -23,7 +23,7 @@ fn figure(experiment: &Value, (subject, case): (&str, &str), name: &str) -> f64 
 fn the_same_seeds_give_the_same_figures_with_any_engine_and_all_are_called_simulated() {
     let workspace = Workspace::new(
         "subjects = ['raft', 'paxos', 'quepaxa', 'raft-rs', 'omni']\n\
-         defaults = { event = { kill = 1 }, client = 2, rate_per_s = 100, window_ms = 4000 }",
+         defaults = { event = { kill = 1 }, options.crash-hints = false, client = 2, rate_per_s = 100, window_ms = 4000 }",
     );
     let [first, second] = [(); 2].map(|()| {
         assert!(said(workspace.simulate(3).arg("--fresh").output().unwrap(), true).contains("15 points, 0 failed"));
