@@ -53,10 +53,12 @@ pub enum Limit {
     SlowClients,
     /// The QUIC connections of peers, and the unfinished handshakes.
     QuicConnections,
+    /// The memory of the TCP connections that have not proven a user.
+    AnonymousMemory,
 }
 
 /// For each limit, in the order of the variants: its label in the metrics, and the remedy for the log.
-const LIMITS: [(Limit, &str, &str); 17] = [
+const LIMITS: [(Limit, &str, &str); 18] = [
     (Limit::Quota, "quota", "delete keys, or raise --quota-mb"),
     (Limit::Index, "index", "delete keys, or raise --index-memory-mb"),
     (Limit::Disk, "disk", "delete keys, or free space on the disk"),
@@ -74,6 +76,7 @@ const LIMITS: [(Limit, &str, &str); 17] = [
     (Limit::Watches, "watches", "spread the watches over the nodes, or watch prefixes"),
     (Limit::SlowClients, "slow_clients", "look for clients that do not read their responses"),
     (Limit::QuicConnections, "quic_connections", "look for hosts that flood the peers' UDP port"),
+    (Limit::AnonymousMemory, "anonymous_memory", "raise --memory-mb, or look for hosts that flood the TCP ports"),
 ];
 
 static COUNTS: [AtomicU64; LIMITS.len()] = [const { AtomicU64::new(0) }; LIMITS.len()];

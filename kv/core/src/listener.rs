@@ -226,6 +226,10 @@ impl Listener {
                     runtime.spawn(until_evicted(Box::pin(serving), counted, slot));
                 }
             }
+            // An evicted connection frees its memory only when its task runs, which a burst of new tasks would delay.
+            if anonymous.is_half_used() {
+                tokio::task::yield_now().await;
+            }
         }
         stopping.send_replace(());
         // Each connection holds a receiver, so `closed` completes when all connections are closed.

@@ -40,18 +40,25 @@ impl AnonymousLimit {
         AnonymousLimit { total: 0, total_max, usual, addresses: HashMap::new() }
     }
 
+    pub(super) fn is_half_used(&self) -> bool {
+        self.total > self.total_max / 2
+    }
+
     /// Adds to what a connection holds. Beyond the limit, this evicts connections, possibly including this connection.
-    pub(super) fn add(&mut self, address: IpAddr, id: u64, amount: usize, eviction: &Arc<Notify>) {
+    /// Returns whether the limit was exceeded.
+    pub(super) fn add(&mut self, address: IpAddr, id: u64, amount: usize, eviction: &Arc<Notify>) -> bool {
         let own = self.addresses.entry(address).or_default();
         own.connections.entry(id).or_insert_with(|| Holder { amount: 0, eviction: eviction.clone() }).amount += amount;
         own.total += amount;
         self.total += amount;
+        let is_exceeded = self.total > self.total_max;
         while self.total > self.total_max
             && let Some((address, id, holder)) = self.largest_holder()
         {
             holder.eviction.notify_one();
             self.remove(address, id, usize::MAX);
         }
+        is_exceeded
     }
 
     /// Removes up to this amount from what a connection holds. An evicted connection holds nothing.

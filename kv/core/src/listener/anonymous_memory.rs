@@ -11,20 +11,24 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::anonymous::AnonymousLimit;
+use crate::limit::Limit;
 use crate::memory::MemoryBudget;
 
-/// The budget is one in this many bytes of the memory limit. With the allocator's overhead, that is below a tenth.
-const LIMIT_FRACTION: u64 = 14;
+/// The budget is one in this many bytes of the memory limit. The allocator keeps the pages of evicted connections for a
+/// second, so the connections may take twice as much, which is a tenth.
+const LIMIT_FRACTION: u64 = 20;
 /// The charge for a socket and its task.
 const SOCKET_BYTES: usize = 8 << 10;
 /// The charge for the state of TLS and of the protocol, from the first received byte on.
 const SESSION_BYTES: usize = 32 << 10;
+/// The further charge on a port with HTTP/2, which allocates its buffers for frames at once.
+const HTTP2_BYTES: usize = 24 << 10;
 /// The maximum charge for received bytes. It covers the window of HTTP/2.
 const RECEIVED_BYTES_MAX: usize = 2 << 20;
 /// The charge for a client that does not read: both buffers of the kernel, and those of TLS and HTTP.
 const BLOCKED_BYTES: usize = 768 << 10;
 /// An honest handshake and login is charged less than this.
-const USUAL_BYTES: usize = 64 << 10;
+const USUAL_BYTES: usize = 96 << 10;
 
 /// The memory for the connections that have not proven a user. Clones share one budget.
 #[derive(Clone, Debug)]
@@ -42,6 +46,10 @@ impl AnonymousMemory {
         // The cast is exact on 64-bit targets.
         let limit = AnonymousLimit::new((memory.total_bytes() / LIMIT_FRACTION) as usize, USUAL_BYTES);
         AnonymousMemory(Arc::new(Shared { limit: Mutex::new(limit), next_id: AtomicU64::new(0) }))
+    }
+
+    pub(super) fn is_half_used(&self) -> bool {
+        self.0.limit.lock().is_half_used()
     }
 
     /// Charges a new connection.
@@ -66,8 +74,11 @@ impl Charge {
     pub(super) fn add(&self, bytes: usize) {
         let is_needed = || bytes > 0 && !self.is_released();
         // The second check excludes a concurrent release.
-        if let Some(mut limit) = is_needed().then(|| self.shared.limit.lock()).filter(|_| is_needed()) {
-            limit.add(self.address, self.id, bytes, &self.eviction);
+        if let Some(mut limit) = is_needed().then(|| self.shared.limit.lock()).filter(|_| is_needed())
+            && limit.add(self.address, self.id, bytes, &self.eviction)
+        {
+            drop(limit);
+            Limit::AnonymousMemory.report();
         }
     }
 
@@ -95,13 +106,15 @@ pub(super) struct Traffic {
     pub(super) received: usize,
     pub(super) sent: usize,
     pub(super) has_blocked: bool,
+    pub(super) may_be_http2: bool,
 }
 
 impl Traffic {
-    /// Estimates the memory that this traffic can hold. A buffer doubles as it grows.
+    /// Estimates the memory that this traffic can hold. A buffer doubles as it grows, and the allocator keeps the
+    /// earlier copies of a receive buffer for a while.
     pub(super) fn memory_bytes(&self) -> usize {
-        let session = if self.received > 0 { SESSION_BYTES } else { 0 };
+        let session = if self.received > 0 { SESSION_BYTES + usize::from(self.may_be_http2) * HTTP2_BYTES } else { 0 };
         let sent = if self.has_blocked { BLOCKED_BYTES } else { self.sent.saturating_mul(2).min(BLOCKED_BYTES) };
-        session + self.received.saturating_mul(2).min(RECEIVED_BYTES_MAX) + sent
+        session + self.received.saturating_mul(4).min(RECEIVED_BYTES_MAX) + sent
     }
 }

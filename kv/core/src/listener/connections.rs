@@ -150,6 +150,7 @@ impl Table {
         if let Some((_, eviction)) = self.addresses.get_mut(&address).and_then(|own| own.idle.pop_first()) {
             self.idle -= 1;
             eviction.notify_one();
+            Limit::Connections.report();
         }
     }
 
@@ -174,7 +175,6 @@ impl Connection {
     pub(super) async fn evicted(&self) {
         self.eviction.notified().await;
         self.is_evicted.store(self.charge.get().is_some_and(|charge| !charge.is_released()), Ordering::Relaxed);
-        Limit::Connections.report();
     }
 
     /// Returns whether the connection was evicted before it had proven a user.
@@ -206,7 +206,9 @@ impl Connection {
     /// that holds the most of them is closed.
     pub fn begin_anonymous_request(self: &Arc<Self>) -> Busy {
         self.touch();
-        self.all.anonymous.lock().add(self.address, self.id, 1, &self.eviction);
+        if self.all.anonymous.lock().add(self.address, self.id, 1, &self.eviction) {
+            Limit::Connections.report();
+        }
         Busy { connection: self.clone(), is_anonymous: true, _user_permit: AccountPermit::default() }
     }
 

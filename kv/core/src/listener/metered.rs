@@ -24,7 +24,7 @@ pub(super) struct Metered {
 
 impl Metered {
     pub(super) fn new(socket: TcpStream, connection: Arc<Connection>, is_etcd: bool) -> Metered {
-        Metered { socket, connection, traffic: Traffic::default(), is_etcd }
+        Metered { socket, connection, traffic: Traffic { may_be_http2: is_etcd, ..Traffic::default() }, is_etcd }
     }
 
     fn count(&mut self, received: usize, sent: usize, is_blocked: bool) {
