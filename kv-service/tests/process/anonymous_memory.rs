@@ -28,6 +28,9 @@ async fn unfinished_handshakes_and_heads_stay_within_the_budget(engine: &'static
     let cluster = Cluster::start_with_etcd(engine, 1, &["--memory-mb=256"]).await;
     let client = cluster.client(&[1]).await;
     client.put("before", "v").await.unwrap();
+    // The first request to a port loads its code, which is no memory of a connection.
+    cluster.etcd(1).put("before", "v").await.unwrap();
+    cluster.http_client(&[1]).put("before", "v").await.unwrap();
     let before = cluster.resident_bytes(1);
     let unfinished_record = [&[22, 3, 1, 0x40, 0][..], &[0; 16_000]].concat();
     let unfinished_head = format!("GET /{}", "a".repeat(30_000));

@@ -98,6 +98,11 @@ async fn try_damage(
     }
     let has_passed =
         is_running && run(&mut cluster.kv_at(&[1], &["verify", "--timeout-ms=2000"])).stdout.contains("no damage");
+    // A node that stops writes its tables, which a salvage must then read beside the damaged file.
+    if is_running && !has_passed && !cluster.has_exited(1) {
+        cluster.signal(1, "TERM");
+        cluster.wait_for_exit(1).await;
+    }
     cluster.kill_all();
     cluster.run(1);
     if serves_all_keys(&cluster).await {

@@ -72,6 +72,10 @@ impl<'a> Readable<'a> {
             if keys.is_empty() || copy.read_blocks(&mut keys, &marks).is_ok() || keys.is_empty() {
                 continue;
             }
+            // RocksDB fails every scan if one file of level 0 cannot be opened, but a get needs only the files of its key.
+            if copy.base.is_some() && copy.get_blocks(&mut keys, &marks).is_ok() {
+                continue;
+            }
             let (width, run) = (keys.end - keys.start, copy.gaps.last_mut().filter(|gap| gap.end == keys.start));
             match run {
                 Some(run) if width <= 1 + (run.end - run.start) / RUN_FRACTION => run.end = keys.end,
@@ -98,17 +102,34 @@ impl<'a> Readable<'a> {
     /// Reads blocks, and removes their keys from `keys`.
     fn read_blocks(&mut self, keys: &mut Range<u64>, marks: &BTreeMap<u64, u64>) -> Result<(), KvError> {
         read::scan(self.tables, CHANGES, &keys.start.to_be_bytes(), Some(&keys.end.to_be_bytes()), |key, stored| {
-            let block = Block::parse(number_in(key)?, stored)?;
-            let (Members { last, bits }, mut revisions) = (block.members(), (u64::MAX, 0));
-            for found in block {
-                let revision = found?.1.revision;
-                revisions = (revisions.0.min(revision), revisions.1.max(revision));
-            }
-            self.blocks.push(Members { last, bits: bits & marks.get(&last).unwrap_or(&u64::MAX) });
-            self.revisions.push(revisions);
+            let last = number_in(key)?;
+            self.add_block(last, stored, marks)?;
             keys.start = last + 1;
             Ok(ControlFlow::Continue(()))
         })
+    }
+
+    /// Works like [`Readable::read_blocks`], but asks for each possible key.
+    fn get_blocks(&mut self, keys: &mut Range<u64>, marks: &BTreeMap<u64, u64>) -> Result<(), KvError> {
+        while !keys.is_empty() {
+            if let Some(stored) = self.tables.get(CHANGES, &keys.start.to_be_bytes()).map_err(KvError::Tables)? {
+                self.add_block(keys.start, &stored, marks)?;
+            }
+            keys.start += 1;
+        }
+        Ok(())
+    }
+
+    fn add_block(&mut self, last: u64, stored: &[u8], marks: &BTreeMap<u64, u64>) -> Result<(), KvError> {
+        let block = Block::parse(last, stored)?;
+        let (Members { bits, .. }, mut revisions) = (block.members(), (u64::MAX, 0));
+        for found in block {
+            let revision = found?.1.revision;
+            revisions = (revisions.0.min(revision), revisions.1.max(revision));
+        }
+        self.blocks.push(Members { last, bits: bits & marks.get(&last).unwrap_or(&u64::MAX) });
+        self.revisions.push(revisions);
+        Ok(())
     }
 
     /// Returns the changes that the blocks with these keys may have had.
