@@ -66,6 +66,7 @@ async fn run_on<S: NodeStore>(mut config: NodeConfig) -> Result<(), ServiceError
         background.spawn(certificates.clone().watch(directory));
     }
     let mut stop = Stop::listen(config.exit_with_parent)?;
+    crate::restart::cancel_on_stop_signals()?;
     let pod = Pod::new(&config, &certificates, ports.pod_state.clone())?;
     let found = match &pod {
         Some(pod) => {

@@ -8,7 +8,12 @@ use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
+
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::flag;
 
 use crate::config::NodeConfig;
 use crate::error::ServiceError;
@@ -17,6 +22,19 @@ use crate::store;
 /// A run that began with marked tables must last this long to be restarted. Otherwise a node whose repair fails, or
 /// whose disk damages the new tables too, would restart in a tight loop.
 const UPTIME_MIN: Duration = Duration::from_secs(60);
+
+static IS_STOP_REQUESTED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
+static IS_RESTARTING: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
+
+/// Lets a request to stop prevent a restart. No task listens for signals while a failed node shuts down, so the new
+/// process would otherwise keep running.
+pub(crate) fn cancel_on_stop_signals() -> Result<(), ServiceError> {
+    let register = |signal| {
+        flag::register(signal, IS_STOP_REQUESTED.clone())?;
+        flag::register_conditional_shutdown(signal, 1, IS_RESTARTING.clone()).map(drop)
+    };
+    [SIGINT, SIGTERM].into_iter().try_for_each(register).map_err(ServiceError::io("cannot listen for signals"))
+}
 
 /// One run of a node.
 pub(crate) struct Run {
@@ -47,6 +65,10 @@ impl Run {
 /// Replaces this process if the error asks for a restart. Otherwise, or if that fails, returns the error to report.
 pub(crate) fn if_requested(error: ServiceError, arguments: &[OsString]) -> ServiceError {
     let (ServiceError::Restart(_), [name, rest @ ..]) = (&error, arguments) else { return error };
+    IS_RESTARTING.store(true, Ordering::SeqCst);
+    if IS_STOP_REQUESTED.load(Ordering::SeqCst) {
+        return error;
+    }
     let source = Command::new(program(std::env::current_exe().ok())).arg0(name).args(rest).exec();
     ServiceError::Failed(format!("the node cannot restart itself ({source}): {error}"))
 }
