@@ -155,10 +155,11 @@ impl World {
     }
 
     /// With one fault in four, tells most nodes that its target has crashed. That happens when the fault begins and when it
-    /// ends, whatever its kind, so the hints are true, false and late.
+    /// ends, whatever its kind, so the hints are true, false and late. Only one run in four has hints, because they
+    /// replace the elections after a timeout that the other runs explore.
     fn hint_crash(&mut self, planned: &PlannedFault, peer: NodeId) -> Result<(), Violation> {
         let mut random = SeededRandom::new(planned.seed);
-        for node in if planned.seed % 4 == 3 { self.ids() } else { Vec::new() } {
+        for node in if self.config.seed % 4 == 3 && planned.seed % 4 == 3 { self.ids() } else { Vec::new() } {
             if random.below(4) > 0 && node != peer && self.process_mut(node).is_some_and(|process| !process.paused) {
                 self.input(node, Event::Hinted(node, peer), Input::CrashHint { peer })?;
             }
