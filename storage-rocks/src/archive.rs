@@ -6,7 +6,7 @@
 //!   RocksDB deletes this name    a trim deletes this name
 //!   after a flush                once no entry needs the file
 //!
-//!   write ──▶ sync ──▶ first large record of this file? ──▶ link ──▶ sync archive/ ──▶ acknowledge
+//!   write ──▶ first large record of this file? ──▶ link ──▶ sync the file and archive/ ──▶ acknowledge
 //! ```
 //!
 //! RocksDB deletes a file only after a later write or a manual flush has begun the next file. The
@@ -147,16 +147,18 @@ impl Archive {
     }
 
     /// Calls `write`, which must write one batch with these large records, and keeps the file that receives the batch.
+    /// Returns the directory that the caller must sync, if it has a new link.
     pub(crate) fn retain(
         &self,
         located: Located,
         write: impl FnOnce() -> Result<(), StorageError>,
-    ) -> Result<(), StorageError> {
+    ) -> Result<Option<PathBuf>, StorageError> {
         let mut linked = self.linked.lock();
         let before = self.length(linked.as_mut())?;
         write()?;
         // RocksDB does not report that it has begun another file.
-        if self.length(linked.as_mut())? < before + LOCATED_BYTES_MIN as u64 {
+        let is_new = self.length(linked.as_mut())? < before + LOCATED_BYTES_MIN as u64;
+        if is_new {
             let file = listing::link_newest(&self.log, located.last_batch)?;
             *linked = Some(File::open(&file.path).map_err(StorageError::io("open", &file.path))?);
             self.files.lock().push(file);
@@ -164,7 +166,7 @@ impl Archive {
         if let Some(file) = self.files.lock().last_mut() {
             located.add_to(&mut file.located);
         }
-        Ok(())
+        Ok(is_new.then(|| listing::directory(&self.log)))
     }
 
     fn length(&self, file: Option<&mut File>) -> Result<u64, StorageError> {

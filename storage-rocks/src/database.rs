@@ -16,6 +16,7 @@ use crate::preflight;
 use crate::record::{BATCH_KEY, BatchMark, LOCATED_BYTES_MIN, LOCATOR_TAG, Locator, encode, entry_key, key_after};
 use crate::settings::{self, ENTRIES};
 use crate::wal;
+use crate::wal_sync::WalSync;
 
 /// The size of a batch without its entries.
 const BATCH_FLAT_BYTES: usize = 256;
@@ -38,8 +39,8 @@ pub(crate) struct Database {
     sync: bool,
     // A panic during a batch leaves `failed` set.
     writer: Mutex<Writer>,
-    /// A manual flush holds this lock, and so does each batch that may add records to the archive.
-    manual_flush: Mutex<()>,
+    /// A manual flush holds this lock, and so does each batch that may add records to the archive or syncs its file itself.
+    manual_flush: Mutex<WalSync>,
 }
 
 struct Writer {
@@ -83,7 +84,7 @@ impl Database {
         let writer =
             Writer { synced: last.number, last, unsealed: false, failed: false, buffer: Vec::with_capacity(4096) };
         let (last_synced, writer) = (LastSynced::create(path), Mutex::new(writer));
-        let (counter, manual_flush) = (LogCounter::default(), Mutex::new(()));
+        let (counter, manual_flush) = (LogCounter::default(), Mutex::new(WalSync::new(path)));
         Ok(Database { db, archive, sync, counter, last_run: None, last_synced, writer, manual_flush })
     }
 
@@ -97,8 +98,10 @@ impl Database {
 
     /// Allows manual flushes and compactions until the guard is dropped. They could delete a file of the write-ahead
     /// log before the archive has linked it, so meanwhile all records are stored in the database.
-    pub(crate) fn allow_flushes(&self) -> MutexGuard<'_, ()> {
-        self.manual_flush.lock()
+    pub(crate) fn allow_flushes(&self) -> MutexGuard<'_, WalSync> {
+        let mut wal = self.manual_flush.lock();
+        wal.close();
+        wal
     }
 
     /// Checks that the write-ahead log in `path` has not been removed or emptied.
@@ -187,22 +190,22 @@ impl Database {
             commit: commit.unwrap_or(writer.last.commit),
         };
         let batch = WriteBatch::with_capacity_bytes(BATCH_FLAT_BYTES + bytes);
-        let no_flush = self.manual_flush.try_lock();
+        let mut no_flush = self.manual_flush.try_lock();
         let (number, may_locate) = (mark.number, no_flush.is_some() && self.archive.can_link());
         let buffer = &mut writer.buffer;
         let mut batch = Batch { batch, entries: self.entries(), buffer, number, may_locate, located: None };
         // The mark comes first, because `wal` looks for it there.
         batch.put(BATCH_KEY, &mark)?;
         fill(&mut batch)?;
-        let mut options = WriteOptions::default();
         let sync = self.sync || durability == Durability::Synced;
-        options.set_sync(sync);
-        let Batch { batch, located, .. } = batch;
-        let write = || self.db.write_opt(batch, &options).map_err(StorageError::rocks("write to the log"));
-        match located {
-            Some(located) => self.archive.retain(located, write).inspect_err(|_| self.keep_files())?,
-            None => write()?,
+        // Without the option, earlier files may be unsynced, which only RocksDB knows.
+        let wal = no_flush.as_deref_mut().filter(|_| self.sync);
+        let has_located = batch.located.is_some();
+        let written = self.write(batch, sync, wal);
+        if written.is_err() && has_located {
+            self.keep_files();
         }
+        written?;
         drop(no_flush);
         check_background(&self.db)?;
         writer.last = mark;
@@ -211,6 +214,21 @@ impl Database {
             writer.synced = mark.number;
         }
         Ok(())
+    }
+
+    /// Writes a batch. If it must be synced, `wal` does that, or else RocksDB.
+    fn write(&self, batch: Batch<'_>, sync: bool, wal: Option<&mut WalSync>) -> Result<(), StorageError> {
+        let mut options = WriteOptions::default();
+        options.set_sync(sync && wal.is_none());
+        let write = || self.db.write_opt(batch.batch, &options).map_err(StorageError::rocks("write to the log"));
+        let linked_in = match batch.located {
+            Some(located) => self.archive.retain(located, write)?,
+            None => write().map(|()| None)?,
+        };
+        match wal {
+            Some(wal) => wal.sync(linked_in.as_deref()),
+            None => linked_in.as_deref().map_or(Ok(()), crate::files::sync_directory),
+        }
     }
 
     /// Stops RocksDB from deleting files. If the link has failed, the database has locators whose only file a flush

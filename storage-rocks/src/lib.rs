@@ -82,6 +82,7 @@ mod store;
 mod tables;
 mod temporary;
 mod wal;
+mod wal_sync;
 
 pub use damage_mark::has_marked_tables;
 pub use error::StorageError;

@@ -92,6 +92,13 @@ pub(crate) fn numbered_files(directory: &Path) -> io::Result<Vec<(u64, PathBuf)>
     Ok(files)
 }
 
+/// Returns the number and the path of the file that has received the last batch.
+pub(crate) fn newest(directory: &Path) -> Result<(u64, PathBuf), StorageError> {
+    let has_content = |path: &Path| fs::metadata(path).map_or(true, |file| file.len() > 0);
+    let all = numbered_files(directory).map_err(StorageError::io("list", directory))?;
+    all.into_iter().rfind(|(_, path)| has_content(path)).ok_or_else(|| lost(directory))
+}
+
 /// Returns whether a file in `directory` begins with a record. A file that was emptied while it was open begins with
 /// zeros after the next write.
 pub(crate) fn has_record(directory: &Path) -> io::Result<bool> {

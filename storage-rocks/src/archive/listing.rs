@@ -100,15 +100,12 @@ fn copy(from: &Path, to: &Path) -> Result<(), StorageError> {
     files::replace(to, &fs::read(from).map_err(StorageError::io("read", from))?)
 }
 
-/// Durably links the file that has just received the batch `first_batch`.
+/// Links the file that has just received the batch `first_batch`.
 pub(super) fn link_newest(log: &Path, first_batch: u64) -> Result<ArchivedFile, StorageError> {
-    let has_content = |path: &Path| fs::metadata(path).map_or(true, |file| file.len() > 0);
-    let newest = live(log)?.into_iter().rfind(|(_, path)| has_content(path));
-    let (number, original) = newest.ok_or_else(|| wal::lost(log))?;
+    let (number, original) = wal::newest(log)?;
     let name = FileName { number, first_batch };
     let path = path_of(log, name);
     fs::hard_link(original, &path).map_err(StorageError::io("create the link", &path))?;
-    files::sync_directory(&directory(log))?;
     Ok(ArchivedFile { name, path, located: None })
 }
 

@@ -1,6 +1,10 @@
 //! The power fails at each sync of a process that starts, fills several files of the write-ahead log with large
 //! entries, trims and compacts. It then fails again during the next start.
 
+use std::io::{BufRead, BufReader};
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
 use consensus_api::{LogStore, SharedEntry, Store};
 use power_loss::UnsyncedData;
 use storage_rocks::{RocksStore, StoreOptions};
@@ -19,6 +23,7 @@ const TRIMMED: u64 = 2 * BATCH_ENTRIES + BATCH_ENTRIES / 2;
 const ACKNOWLEDGED: &str = "a batch is acknowledged";
 /// The second power failure comes at one of this many first syncs of a start.
 const START_SYNCS: u64 = 20;
+const SLOW_SYNC: Duration = Duration::from_secs(1);
 
 /// Returns an entry, which is large if it is the first or the last entry of its batch.
 fn entry_at(index: u64) -> SharedEntry {
@@ -115,4 +120,37 @@ fn child_process_writes_without_sync() {
 #[ignore = "a child process of another test"]
 fn child_process_starts() {
     drop(directory_of_child().map(|path| open(&path)));
+}
+
+#[test]
+fn a_batch_that_begins_a_new_file_waits_for_one_sync() {
+    let disk = Disk::default();
+    write_batch(&disk.open_store().unwrap(), 1);
+    let child = Child::on_a_copy_of(&disk.path());
+    let mut command = child.command("archive_power_loss::child_process_writes_on_request");
+    let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let lines = BufReader::new(process.stdout.take().unwrap()).lines();
+    let mut acknowledgements = lines.map(Result::unwrap).filter(|line| line.contains(ACKNOWLEDGED));
+    acknowledgements.next().unwrap();
+    child.disk.delay_syncs(SLOW_SYNC).unwrap();
+    let since = Instant::now();
+    drop(process.stdin.take());
+    acknowledgements.next().unwrap();
+    let took = since.elapsed();
+    child.disk.delay_syncs(Duration::ZERO).unwrap();
+    assert!(process.wait().unwrap().success());
+    assert!((SLOW_SYNC..2 * SLOW_SYNC).contains(&took), "{took:?}");
+}
+
+#[test]
+#[ignore = "a child process of another test"]
+fn child_process_writes_on_request() {
+    let Some(path) = directory_of_child() else { return };
+    let store = RocksStore::open(&path, OWNER, StoreOptions { sync: true, memory_bytes: 1 << 20, ..OPTIONS }).unwrap();
+    for number in [2, 3] {
+        write_batch(&store, number);
+        println!("{ACKNOWLEDGED}");
+        std::io::stdin().lines().for_each(drop);
+    }
+    assert_eq!(files_of(&path.join("log/archive"), "log").len(), 3, "each batch has its own file");
 }
