@@ -32,12 +32,22 @@ impl ReadOnlyLog {
     /// Opens the log of the data directory `root`, ignoring a torn last record of its manifest. Returns `None` if the
     /// log does not exist.
     pub(crate) fn open(root: &Path) -> Result<Option<ReadOnlyLog>, StorageError> {
+        ReadOnlyLog::open_with(root, settings::log_read_only())
+    }
+
+    /// Opens the log for a salvage, with the intact batches that follow damage in its write-ahead log.
+    pub(crate) fn open_past_damage(root: &Path) -> Result<Option<ReadOnlyLog>, StorageError> {
+        let mut options = settings::log_read_only();
+        options.set_wal_recovery_mode(rocksdb::DBRecoveryMode::SkipAnyCorruptedRecord);
+        ReadOnlyLog::open_with(root, options)
+    }
+
+    fn open_with(root: &Path, mut options: rocksdb::Options) -> Result<Option<ReadOnlyLog>, StorageError> {
         let path = root.join(directory::LOG);
         if !directory::has_log(root)? && !exists(&path)? {
             return Ok(None);
         }
         let files = view_repaired(&path, Some(&root.join(directory::LOG_MANIFEST_LENGTH)))?;
-        let mut options = settings::log_read_only();
         let families = DB::list_cf(&options, &files.path).map_err(StorageError::rocks("read the log"))?;
         options.set_max_open_files(64);
         let db = DB::open_cf_for_read_only(&options, &files.path, &families, false)

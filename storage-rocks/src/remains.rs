@@ -42,6 +42,7 @@ impl Remains {
         let tables = generations_in(root)?.into_iter().chain(stored).filter_map(open).collect();
         let log = ReadOnlyLog::open(root).ok().flatten();
         let is_log_complete = log.as_ref().is_some_and(|log| log.check().is_ok());
+        let log = if is_log_complete { log } else { ReadOnlyLog::open_past_damage(root).ok().flatten().or(log) };
         let lacks_manifest = || crate::manifest_repair::check(&root.join(directory::LOG), None).is_err();
         let log = log.or_else(|| lacks_manifest().then(|| ReadOnlyLog::open_without_manifest(root).ok())?);
         Ok(Remains { tables, log, is_log_complete, _lock: lock })
@@ -54,7 +55,11 @@ impl Remains {
     pub fn complete(&self, root: &Path, found: Inspection) -> Result<Inspection, StorageError> {
         match self.log.as_ref().filter(|_| found.ident.is_none()) {
             Some(log) => inspect_opened_log(found, root, log),
-            None => Ok(found),
+            None => {
+                // An inspection ends at the first damage, as a start does.
+                let mark = self.log.as_ref().and_then(|log| crate::preflight::last_mark(&log.db).ok());
+                Ok(Inspection { commit: mark.map_or(found.commit, |mark| mark.commit.max(found.commit)), ..found })
+            }
         }
     }
 

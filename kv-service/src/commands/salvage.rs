@@ -109,7 +109,7 @@ fn without_metadata(sources: &[Source<'_>], target: &RocksStore) -> Result<Salva
 }
 
 fn losses(sources: &[Source<'_>], salvaged: &Salvaged, replayed: &Replayed) -> Vec<String> {
-    let (Replayed { last, committed, ends_at_damage, contested }, index) = (replayed, salvaged.position.index);
+    let (Replayed { last, lost, ends_at_damage, contested }, index) = (replayed, salvaged.position.index);
     let revisions = salvaged.lost_revisions.iter().map(|lost| {
         let (first, last) = (lost.start(), lost.end());
         format!("lost: changes of the revisions {first} to {last}; their keys are missing, or have an earlier value")
@@ -140,12 +140,11 @@ fn losses(sources: &[Source<'_>], salvaged: &Salvaged, replayed: &Replayed) -> V
             "{entries} later entries were applied; a command that depends on a lost key may have had another result"
         ));
     }
-    if last < committed {
-        lines.push(format!(
-            "lost: the committed entries {} to {committed} of the log, and any later entries",
-            last.next()
-        ));
-    } else if *ends_at_damage {
+    lines.extend(lost.iter().map(|lost| {
+        let (first, last) = (lost.start(), lost.end());
+        format!("lost: the committed entries {first} to {last} of the log; a later command may have had another result")
+    }));
+    if *ends_at_damage {
         lines.push(format!("lost: the entries from {} on, because that entry is damaged", last.next()));
     }
     if let Some(first) = contested {

@@ -138,6 +138,22 @@ async fn damage_to_applied_entries_costs_no_later_entry(engine: &'static str) {
     assert_eq!(missing_keys(&cluster, engine, &keys).await, [""; 0], "{report}");
 }
 
+async fn the_entries_after_a_damaged_block_are_kept(engine: &'static str) {
+    let (mut cluster, mut keys) = stopped_cluster(engine, 1, 900).await;
+    cluster.run(1);
+    for key in (0..200).map(|key| format!("a{key}")) {
+        cluster.http_client(&[1]).put_until_ok(&key, &keys["late"]).await;
+        keys.insert(key, keys["late"].clone());
+    }
+    cluster.kill(1);
+    let file = file_of(&cluster, 1, "log", ".log");
+    flip_bit(&file, fs::metadata(&file).unwrap().len() / 4 * 3);
+    let report = salvage(&cluster, &[1]).ok();
+    let missing = missing_keys(&cluster, engine, &keys).await;
+    assert!((1..=32_768 / 900).contains(&missing.len()), "{missing:?} {report}");
+    assert!(report.contains("lost: the committed entries"), "{report}");
+}
+
 async fn the_replaced_entries_of_an_old_leader_are_not_applied(engine: &'static str) {
     let flags = [&QUICK_ELECTIONS[..], &["--log-tail-entries", "0"]].concat();
     let mut cluster = Cluster::start_with(engine, 3, &flags).await;
@@ -179,6 +195,7 @@ async fn the_directory_of_another_cluster_is_refused_even_without_its_log() {
 tests!(
     each_engine: [
         damage_to_applied_entries_costs_no_later_entry,
+        the_entries_after_a_damaged_block_are_kept,
         the_replaced_entries_of_an_old_leader_are_not_applied,
         three_nodes_with_different_damage_lose_nothing,
         a_single_node_loses_only_the_damaged_block,

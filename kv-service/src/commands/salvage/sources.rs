@@ -5,10 +5,12 @@
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::path::Path;
+use std::sync::Arc;
 
-use consensus_api::{Ballot, Entry, LogId, LogIndex, NodeId, SharedEntry, StoreId};
-use kv_machine::{KvMachine, applied_state, read_applied, schema};
+use consensus_api::{Ballot, Entry, LogId, LogIndex, LogTime, NodeId, Payload, SharedEntry, StateMachine, StoreId};
+use kv_machine::{KvError, KvMachine, applied_state, read_applied, schema};
 
 use crate::commands::log_tail::LogTail;
 use crate::commands::replay::apply_log;
@@ -114,6 +116,12 @@ impl<'a> Source<'a> {
     }
 }
 
+/// Reads committed entries. A log that has lost a batch is the last choice, since that batch may have replaced entries.
+fn read_committed(sources: &[Source<'_>], first: LogIndex, bytes_max: usize) -> Option<Vec<SharedEntry>> {
+    let (complete, damaged): (Vec<_>, Vec<_>) = sources.iter().partition(|log| log.remains.is_log_complete());
+    complete.into_iter().chain(damaged).find_map(|log| log.read_committed(first, bytes_max))
+}
+
 /// Chooses an entry that no node knew to be committed. Also returns whether another proposal may have won its slot.
 fn choose(sources: &[Source<'_>], best: &Source<'_>, index: LogIndex) -> Option<(SharedEntry, bool)> {
     let round = best.entry_at(index).map_or(best.log_end.0.round, |entry| entry.ballot.round);
@@ -129,8 +137,8 @@ fn choose(sources: &[Source<'_>], best: &Source<'_>, index: LogIndex) -> Option<
 /// How far the logs were applied.
 pub(super) struct Replayed {
     pub(super) last: LogIndex,
-    /// The highest index that any node knew to be committed.
-    pub(super) committed: LogIndex,
+    /// The committed entries that no log could supply.
+    pub(super) lost: Vec<RangeInclusive<LogIndex>>,
     /// Whether the most complete log has a next entry that no log could supply.
     pub(super) ends_at_damage: bool,
     /// The first entry that was applied although another proposal may have won its slot.
@@ -150,7 +158,7 @@ pub(super) fn apply_logs(
     let (ends_at_damage, contested) = (Cell::new(false), Cell::new(None));
     let read = |first: LogIndex, bytes_max: usize| {
         let entries = match best.filter(|_| first > committed) {
-            None => sources.iter().find_map(|log| log.read_committed(first, bytes_max)),
+            None => read_committed(sources, first, bytes_max),
             Some(best) => match choose(sources, best, first) {
                 Some((entry, is_contested)) => {
                     contested.set(contested.get().or(is_contested.then_some(first)));
@@ -163,6 +171,24 @@ pub(super) fn apply_logs(
         ends_at_damage.set(entries.is_none() && best.is_some());
         Ok(entries.unwrap_or_default())
     };
-    let last = apply_log(&read, machine, best.map_or(committed, |best| best.log_end.1.max(committed)))?;
-    Ok(Replayed { last, committed, ends_at_damage: ends_at_damage.get(), contested: contested.get() })
+    let mut through = best.map_or(committed, |best| best.log_end.1.max(committed));
+    let (mut last, mut lost) = (apply_log(&read, machine, through)?, Vec::new());
+    while last < committed {
+        let is_lost = |index: &LogIndex| read_committed(sources, *index, 0).is_none();
+        let end = (last.0 + 2..=committed.0).map(LogIndex).take_while(is_lost).last().unwrap_or(last.next());
+        lost.push(last.next()..=end);
+        // The lost entries may have opened sessions, and become no-ops.
+        machine.assume_lost_sessions();
+        let (ballot, log_time) = (machine.applied().map_err(KvError::from)?.position.ballot, LogTime::default());
+        for index in (last.0 + 1..=end.0).map(LogIndex) {
+            machine
+                .apply(&[Arc::new(Entry { index, ballot, log_time, payload: Payload::Noop })])
+                .map_err(KvError::from)?;
+        }
+        // A log that did not know of these commits may be a deposed leader's.
+        let is_current = best.is_some_and(|best| best.committed() >= end);
+        through = if is_current { through } else { committed };
+        last = apply_log(&read, machine, through)?;
+    }
+    Ok(Replayed { last, lost, ends_at_damage: ends_at_damage.get(), contested: contested.get() })
 }

@@ -242,7 +242,7 @@ impl KvMachine {
     /// Makes the machine assume that each session or lease exists when a command first names it. Only a
     /// [`salvage`](crate::salvage()) that has lost their records may use this, because it changes the results of commands.
     pub fn assume_lost_sessions(&mut self) {
-        self.sessions.lock().named = Some(Default::default());
+        self.sessions.lock().named.get_or_insert_default();
     }
 
     /// Returns a handle that reads the state while the machine applies entries.
