@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::Rollback;
 use crate::engine_info::EngineSet;
 use crate::entry::{Data, SharedEntry};
 use crate::error::EngineError;
@@ -76,6 +77,12 @@ pub trait Engine: Debug + Send + Sized + 'static {
 
     /// Returns the engine's state, for monitoring and tests.
     fn status(&self) -> EngineStatus;
+
+    /// Returns the evidence, if a message has shown that a member has lost durable state. The node must then stop without
+    /// taking further effects.
+    fn rollback(&self) -> Option<Rollback> {
+        None
+    }
 }
 
 /// The settings of an engine.
@@ -240,6 +247,13 @@ pub enum Input<M> {
         /// The peer.
         peer: NodeId,
     },
+    /// A peer has reported its [version](crate::PEER_VERSION). Until then, assume version 0.
+    PeerVersion {
+        /// The peer.
+        peer: NodeId,
+        /// The version, which falls if the peer is downgraded.
+        version: u32,
+    },
     /// This write, and every write before it, is durable.
     Persisted {
         /// The id of the latest durable write.
@@ -290,6 +304,7 @@ impl<M> Input<M> {
             Input::SwitchEngine { id, to } => Input::SwitchEngine { id, to },
             Input::Abandon { ids, fence } => Input::Abandon { ids, fence },
             Input::Campaign => Input::Campaign,
+            Input::PeerVersion { peer, version } => Input::PeerVersion { peer, version },
             Input::CrashHint { peer } => Input::CrashHint { peer },
             Input::Persisted { write } => Input::Persisted { write },
             Input::Applied { through } => Input::Applied { through },

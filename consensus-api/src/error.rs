@@ -1,6 +1,6 @@
-//! The errors that prevent an engine from starting, and the remedy for a damaged store.
+//! The errors that prevent an engine from starting or continuing, and the remedy for a damaged store.
 
-use crate::ids::EngineName;
+use crate::ids::{EngineName, LogIndex};
 use crate::write_quorum::WriteQuorum;
 
 /// The remedy for a store that is damaged, has lost durable data or went back in time. An old copy of the store would lack
@@ -37,4 +37,13 @@ pub enum EngineError {
         /// The configured write quorum.
         found: WriteQuorum,
     },
+}
+
+/// Evidence that a member has lost state that was durable, usually because its volume was rolled back to a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Rollback {
+    /// A peer knows that this node had stored the entry at this index, which its log lacks.
+    OfThisNode(LogIndex),
+    /// Other members have decided another value at this index. This node may have the only copy of acknowledged writes.
+    OfPeer(LogIndex),
 }

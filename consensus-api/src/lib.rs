@@ -80,7 +80,7 @@ pub use engine::{
 pub use engine_info::{EngineInfo, EngineSet};
 pub use entries::Entries;
 pub use entry::{Data, Entry, Payload, Serial, SharedEntry, total_size_bytes};
-pub use error::{EngineError, REPLACE_NODE};
+pub use error::{EngineError, REPLACE_NODE, Rollback};
 pub use hard_state::{HardState, decode_ballot, encode_ballot};
 pub use hedged::{DuplicateFilter, PROCESSES_MAX};
 pub use identity::{InitialCluster, StoreIdent, StoreOwner, StoreStart};
@@ -109,5 +109,5 @@ pub use store_error::StoreError;
 pub use tables::{Table, TableBatch, TableRead, Tables, Visit};
 pub use time::{LogTime, MonoTime};
 pub use timing::{LeaseTiming, Timing};
-pub use transport::{Incoming, Lane, Transport};
+pub use transport::{Incoming, Lane, PEER_VERSION, Transport};
 pub use write_quorum::{WriteQuorum, majority};

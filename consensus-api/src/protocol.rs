@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::Rollback;
 use crate::engine::{EngineConfig, EngineStatus, LogRead, Outgoing, Recovered, Rejection, Role, SendSnapshot};
 use crate::engine_info::EngineInfo;
 use crate::entry::{Payload, SharedEntry};
@@ -73,6 +74,11 @@ pub trait Protocol: Debug + Send + Sized + 'static {
 
     /// Returns the protocol's state, for monitoring, tests and membership changes. This method may be slow.
     fn status(&self) -> EngineStatus;
+
+    /// Returns the evidence, if a message has shown that a member has lost durable state. The node then stops.
+    fn rollback(&self) -> Option<Rollback> {
+        None
+    }
 
     /// Returns whether `peer` has responded within an election timeout. The result is meaningful only at the leader.
     fn is_active(&self, peer: NodeId) -> bool;

@@ -240,7 +240,11 @@ impl QuePaxaProtocol {
 
     /// Returns how long this node waits for the leader before it drives a slot itself.
     pub(crate) fn patience(&self) -> Duration {
-        if self.leader.is_some() || self.route_to_leader().is_some() { self.delay.get() } else { Duration::ZERO }
+        if self.leader.is_some() || self.route_to_leader().is_some() {
+            self.delay.with_sync(self.disk.recent_latency(self.now))
+        } else {
+            Duration::ZERO
+        }
     }
 
     pub(crate) fn hedge_deadline(&self) -> MonoTime {

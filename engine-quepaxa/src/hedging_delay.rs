@@ -57,6 +57,12 @@ impl HedgingDelay {
         })
     }
 
+    /// Returns δ at a node whose current sync takes this long. The heartbeats report a sudden slowdown of all disks only
+    /// several syncs later. And if only this disk is slow, the node could not apply an earlier decision anyway.
+    pub(crate) fn with_sync(&self, sync: Duration) -> Duration {
+        self.fixed.unwrap_or_else(|| self.get().max(sync.saturating_mul(DELAY_STEPS)))
+    }
+
     pub(crate) fn idle_step(&self) -> Option<Duration> {
         self.idle_step
     }

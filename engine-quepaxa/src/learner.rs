@@ -12,8 +12,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::{Ballot, BallotRange, Limits, LogIndex, NodeId, WriteId};
-use engine_core::PEER_ROLLED_BACK;
+use consensus_api::{Ballot, BallotRange, Limits, LogIndex, NodeId, Rollback, WriteId};
 
 use crate::QuePaxaProtocol;
 use crate::log::Decision;
@@ -33,6 +32,7 @@ pub(crate) struct Learner {
     leader_run: Option<BallotRange>,
     /// Pages that have arrived before an earlier page, by their first slot.
     pub(crate) pages: BTreeMap<LogIndex, Page>,
+    pub(crate) rollback: Option<Rollback>,
 }
 
 impl Learner {
@@ -64,7 +64,9 @@ impl QuePaxaProtocol {
         self.proposer.finish(slot);
         let decision = Decision { value, id: Some(id) };
         let known = self.learner.decisions.entry(slot).or_insert_with(|| decision.clone());
-        assert!(known.value == decision.value, "{slot} has decided two values; {PEER_ROLLED_BACK}");
+        if known.value != decision.value {
+            self.learner.rollback = Some(Rollback::OfPeer(slot));
+        }
     }
 
     /// Learns the decisions whose values this node has, while there is memory for them. Catch-up fetches the others.
@@ -147,11 +149,10 @@ impl QuePaxaProtocol {
         match first.remove_entry() {
             (first, Page::Entries(entries)) => {
                 for entry in entries.iter().skip((next.0 - first.0) as usize) {
-                    assert_eq!(
-                        entry.ballot.round, epoch.round,
-                        "{} was decided in another epoch; {PEER_ROLLED_BACK}",
-                        entry.index
-                    );
+                    if entry.ballot.round != epoch.round {
+                        self.learner.rollback = Some(Rollback::OfPeer(entry.index));
+                        return false;
+                    }
                     let id = (entry.ballot.node != NodeId::NONE).then_some(ValueId::Leader);
                     self.decide_next(Decision { value: Value::of(entry), id });
                     if self.log.epoch() != epoch {

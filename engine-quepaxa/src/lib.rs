@@ -106,7 +106,7 @@ use std::sync::Arc;
 use consensus_api::{
     Ballot, EngineConfig, EngineError, EngineInfo, EngineStatus, Lane, Leadership, LogIndex, LogReadId, LogTime,
     Membership, MonoTime, NodeId, Outgoing, Payload, Protocol, ProtocolInput, ProtocolOutput, ReadMode, Recovered,
-    Rejection, RequestId, WriteId,
+    Rejection, RequestId, Rollback, WriteId,
 };
 use engine_core::ProtocolEngine;
 use engine_core::detector::DiskActivity;
@@ -288,6 +288,10 @@ impl Protocol for QuePaxaProtocol {
             is_changing: self.is_changing(),
             progress: progress.unwrap_or_default(),
         }
+    }
+
+    fn rollback(&self) -> Option<Rollback> {
+        self.learner.rollback
     }
 
     fn is_active(&self, peer: NodeId) -> bool {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use consensus_api::{EngineOption, EngineOptions, OptionKind};
+pub use engine_core::REPLACE_SLOW_LEADER;
 
 /// The hedging delay δ, in microseconds. With zero, δ is four times the node's round trip to a majority with a sync,
 /// and at least a tenth of a heartbeat interval.
@@ -13,13 +14,7 @@ pub const HEDGING_DELAY_US: EngineOption = EngineOption {
     must_agree: false,
 };
 
-/// Lets a node replace a leader that is alive, but is much slower than this node or reaches fewer voters.
-pub const REPLACE_SLOW_LEADER: EngineOption = EngineOption::optimisation(
-    "replace-slow-leader",
-    "A node takes over as the leader if it is much faster than the leader, or reaches more voters.",
-);
-
-pub(crate) const ALL: &[EngineOption] = &[HEDGING_DELAY_US, REPLACE_SLOW_LEADER];
+pub(crate) const ALL: &[EngineOption] = &[HEDGING_DELAY_US];
 
 /// The values of the options at this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -6,6 +6,9 @@
 //! a third of their latency, or if its hedges keep deciding its commands before the leader does. It never replaces a
 //! leader with a higher priority.
 //!
+//! The [rule that all engines share](engine_core::REPLACE_SLOW_LEADER) applies too, but does not suffice. A leader on a full
+//! link can stay under that rule, although it no longer expires leases in time.
+//!
 //! **Why leadership settles.** Each change by score goes to a node that is strictly better in one order, which all
 //! nodes share. Won hedges are only one node's view, so each claim also doubles the wait of that node's next claim.
 

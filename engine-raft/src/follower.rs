@@ -14,8 +14,7 @@
 //! and until then another leader's entries may be at those indexes. Only entries that an `Append` of this term has
 //! matched, or that this node has acknowledged in this term, are known to equal the leader's.
 
-use consensus_api::{Ballot, LogIndex, NodeId, REPLACE_NODE};
-use engine_core::PEER_ROLLED_BACK;
+use consensus_api::{Ballot, LogIndex, NodeId, Rollback};
 
 use crate::RaftProtocol;
 use crate::message::{Append, AppendOutcome, AppendReply, Conflict, Heartbeat, HeartbeatReply, Message};
@@ -25,6 +24,10 @@ impl RaftProtocol {
     /// Accepts the leader's entries if the log contains the entry before them.
     pub(crate) fn on_append(&mut self, from: NodeId, append: Append) {
         if !is_consecutive(&append) || !self.accept_leader(from, append.ballot) || self.conflicts_with_base(&append) {
+            return;
+        }
+        if let Some(index) = self.contradiction(&append) {
+            self.rollback = Some(Rollback::OfPeer(index));
             return;
         }
         if let Some(conflict) = self.conflict_with(&append) {
@@ -51,7 +54,12 @@ impl RaftProtocol {
     /// Runs after each message. Accepts the early appends whose gap has closed.
     pub(crate) fn accept_early_appends(&mut self) {
         while let Some(append) = self.follower.early_appends.take_next(self.follower.verified) {
-            if !self.conflicts_with_base(&append) && self.conflict_with(&append).is_none() {
+            if self.conflicts_with_base(&append) {
+                continue;
+            }
+            if let Some(index) = self.contradiction(&append) {
+                self.rollback = Some(Rollback::OfPeer(index));
+            } else if self.conflict_with(&append).is_none() {
                 self.accept(&append);
             }
         }
@@ -67,14 +75,22 @@ impl RaftProtocol {
         self.learn_commit(append.commit);
     }
 
-    /// Returns where the logs differ, if this node's log lacks `prev`. Up to the commit index they cannot differ: every
-    /// leader has all committed entries (paper §5.4.3, Leader Completeness).
+    /// Returns a committed index at which the leader has another entry. Every leader has all committed entries (paper
+    /// /// Returns where the logs differ, if this node's log lacks `prev`. Up to the commit index they cannot differ: every
+    /// leader has all committed entries (paper §5.4.3, Leader Completeness).5.4.3, Leader Completeness), unless one of its voters has lost durable state.
+    fn contradiction(&self, append: &Append) -> Option<LogIndex> {
+        let entries = append.entries.iter().map(|entry| (entry.index, entry.ballot));
+        std::iter::once((append.prev.index, append.prev.ballot))
+            .chain(entries)
+            .take_while(|(index, _)| *index <= self.log.commit())
+            .find_map(|(index, ballot)| (self.log.ballot_at(index)?.round != ballot.round).then_some(index))
+    }
+
+    /// Returns where the logs differ above the commit index, if this node's log lacks `prev`.
     fn conflict_with(&self, append: &Append) -> Option<Conflict> {
         let prev = append.prev;
         let own = self.log.ballot_at(prev.index);
         if prev.index <= self.log.commit() {
-            let agrees = own.is_none_or(|ballot| ballot.round == prev.ballot.round);
-            assert!(agrees, "the leader's log contradicts the committed entry {}; {PEER_ROLLED_BACK}", prev.index);
             return None;
         }
         if own.is_some_and(|ballot| ballot.round == prev.ballot.round) {
@@ -111,12 +127,9 @@ impl RaftProtocol {
     /// lost some.
     fn learn_match_index(&mut self, match_index: LogIndex) {
         let last = self.log.last_index();
-        if last > LogIndex::ZERO {
-            assert!(
-                match_index <= last,
-                "{match_index} was acknowledged, but the log ends at {last}, so this node's volume was rolled back or \
-                 has lost writes; {REPLACE_NODE}"
-            );
+        if match_index > last {
+            self.rollback = (last > LogIndex::ZERO).then_some(Rollback::OfThisNode(match_index));
+        } else {
             self.follower.verified = self.follower.verified.max(match_index);
         }
     }

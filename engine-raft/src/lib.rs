@@ -114,7 +114,7 @@ use std::sync::Arc;
 
 use consensus_api::{
     Ballot, EngineConfig, EngineError, EngineInfo, EngineStatus, Leadership, LogTime, Membership, MonoTime, NodeId,
-    Outgoing, Payload, Protocol, ProtocolInput, ProtocolOutput, ReadMode, Recovered, Rejection, WriteId,
+    Outgoing, Payload, Protocol, ProtocolInput, ProtocolOutput, ReadMode, Recovered, Rejection, Rollback, WriteId,
 };
 use engine_core::leader_transfer::Transfer;
 use engine_core::quorum_reads::QuorumReads;
@@ -149,6 +149,7 @@ pub struct RaftProtocol {
     log: Log,
     role: RoleState,
     follower: FollowerState,
+    rollback: Option<Rollback>,
     guard: ElectionGuard,
     // The requests for its vote that this node has refused as a learner, since it last heard from a leader.
     refusals: u32,
@@ -259,6 +260,10 @@ impl Protocol for RaftProtocol {
             is_changing: self.is_changing(),
             progress,
         }
+    }
+
+    fn rollback(&self) -> Option<Rollback> {
+        self.rollback
     }
 
     fn is_active(&self, peer: NodeId) -> bool {

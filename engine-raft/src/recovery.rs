@@ -72,6 +72,7 @@ impl RaftProtocol {
             peers_changed: true,
             membership,
             ballot,
+            rollback: None,
             ballot_write: log.dependency(),
             persisted: WriteId(0),
             follower: FollowerState {

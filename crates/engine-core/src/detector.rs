@@ -253,6 +253,12 @@ impl DiskActivity {
         self.median_latency().min(self.latencies[0])
     }
 
+    /// Returns the duration of the last write, or of the write in progress if that is longer. So the beginning of a slow
+    /// period shows at once.
+    pub fn recent_latency(&self, now: MonoTime) -> Duration {
+        self.latencies[0].max(self.busy_for(now))
+    }
+
     /// Returns whether the disk has stayed stalled for a further [`stall_timeout`], and for at least twice the duration
     /// of its last write.
     pub fn is_hung(&self, now: MonoTime, timing: &Timing) -> bool {

@@ -39,10 +39,6 @@ pub mod switchable;
 pub mod variation;
 
 pub use election_guard::{CHECK_QUORUM, ElectionGuard, PRE_VOTE};
-pub use protocol_engine::{CRASH_HINTS, EngineMessage, ProtocolEngine, SLOW_DISK_HANDOVER};
+pub use protocol_engine::{CRASH_HINTS, EngineMessage, ProtocolEngine, REPLACE_SLOW_LEADER, SLOW_DISK_HANDOVER};
 pub use switchable::Switchable;
 pub use variation::{Variation, Varied};
-
-/// The cause and the remedy if a peer contradicts an entry that this node knows to be committed.
-pub const PEER_ROLLED_BACK: &str = "the volume of a member was probably rolled back; keep this node's directory, \
-                                    because it may have the only copy of acknowledged writes";

@@ -22,6 +22,55 @@ pub enum Probe {
     },
     /// Responds to a request with the state of the probed node.
     Report(Report),
+    /// Requests a measurement, from a peer of [version](consensus_api::PEER_VERSION) 1 or later. A node whose disk hangs
+    /// does not respond.
+    Measure(Measure),
+    /// Responds to [`Probe::Measure`].
+    Measurement(Box<Measurement>),
+}
+
+/// A node's round trip to each peer that responds to it.
+pub type RoundTrips = BTreeMap<NodeId, Duration>;
+
+/// The request for a [`Measurement`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Measure {
+    /// The sender's clock.
+    pub sent_at_micros: u64,
+    /// The sender's boot id, since another process has another clock.
+    pub boot: u64,
+    /// Whether the receiver should measure all voters itself, to fill [`Measurement::round_trips`] next time.
+    pub measures_voters: bool,
+    /// The index that a node which keeps up with the sender has applied.
+    pub must_have_applied: LogIndex,
+}
+
+/// How well a node would serve as the leader.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Measurement {
+    /// The request to which this measurement responds.
+    pub request: Measure,
+    /// The node's applied index.
+    pub applied: LogIndex,
+    /// The median duration of the node's last writes.
+    pub disk_latency: Duration,
+    /// The duration of the node's last write, or of the write in progress if that is longer.
+    pub recent_disk_latency: Duration,
+    /// The round trips that the node has measured within three election timeouts.
+    pub round_trips: RoundTrips,
+    /// The node's recent proposals and reads, as a count that decays. Only the ratios between nodes have a meaning.
+    pub request_rate: u32,
+    /// The recent transfers away from slow leaders that the node knows of.
+    pub backoff: Backoff,
+}
+
+/// A series of transfers away from slow leaders. The longer it is, the longer the next transfer waits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Backoff {
+    /// The number of transfers in the series.
+    pub transfers: u32,
+    /// The time until the series ends, unless another transfer continues it.
+    pub remaining: Duration,
 }
 
 /// The state of a node that was probed.

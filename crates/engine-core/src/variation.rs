@@ -15,6 +15,7 @@ use std::sync::Arc;
 use consensus_api::{
     EngineConfig, EngineError, EngineInfo, EngineName, EngineOption, EngineStatus, Leadership, LogTime, Membership,
     MonoTime, NodeId, Payload, Protocol, ProtocolInput, ProtocolOutput, ReadMode, Recovered, Rejection, RequestId,
+    Rollback,
 };
 
 /// The messages of the variation `V`, which are the messages of its base protocol.
@@ -127,6 +128,10 @@ impl<V: Variation> Protocol for Varied<V> {
 
     fn status(&self) -> EngineStatus {
         self.base.status()
+    }
+
+    fn rollback(&self) -> Option<Rollback> {
+        self.base.rollback()
     }
 
     fn is_active(&self, peer: NodeId) -> bool {

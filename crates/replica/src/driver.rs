@@ -12,20 +12,23 @@
 //! [`crate::core`]. There is no linger timer: inputs form a batch while the disk is busy, and an idle system responds
 //! at once.
 
+mod peers;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use consensus_api::{
-    Applied, AppliedMembership, Engine, EngineName, EngineSet, EngineStatus, Input, Lane, LogId, LogIndex, LogRead,
-    Membership, MonoTime, NodeId, Outgoing, ReadMode, Record, Rejected, Rejection, RequestId, RoleChange, SendSnapshot,
+    AppliedMembership, Engine, EngineName, EngineSet, EngineStatus, Input, LogId, LogIndex, LogRead, Membership,
+    MonoTime, NodeId, Outgoing, ReadMode, Record, Rejected, Rejection, RequestId, RoleChange, SendSnapshot,
     SharedEntry, Transport, Write, WriteId, codec,
 };
 use parking_lot::Mutex;
 use runtime::worker;
 use tokio::sync::{Notify, mpsc, watch};
 
+use crate::Divergence;
 use crate::admission::AdmissionControl;
 use crate::applier::{self, Applier, ApplierJob};
 use crate::clock;
@@ -35,11 +38,10 @@ use crate::core::{ActionHandler, Core};
 use crate::counters::Counters;
 use crate::early_reply::{EarlyReplyMessage, WantedReplies};
 use crate::error::FatalError;
-use crate::log_summary::LogSummary;
-use crate::message::ReplicaMessage;
 use crate::pending::{Pending, Response};
-use crate::receiver::{PeerContent, PeerMessage};
+use crate::receiver::PeerMessage;
 use crate::role_metrics;
+use crate::rollback_check::RollbackCheck;
 use crate::snapshots::SnapshotHandle;
 use crate::timer::Timer;
 use crate::versions::Versions;
@@ -85,6 +87,7 @@ pub(crate) struct Driver<E: Engine> {
     pub(crate) backlog: Backlog,
     pub(crate) snapshots: SnapshotHandle,
     pub(crate) consistency: ConsistencyCheck,
+    pub(crate) rollbacks: RollbackCheck,
     /// When the hashes and the summary of the log were last sent.
     pub(crate) hashes_sent_at: MonoTime,
 }
@@ -138,6 +141,8 @@ pub(crate) struct SharedStatus {
     pub(crate) role: Arc<watch::Sender<RoleChange>>,
     /// Wakes the requests that wait for a leader in their order of arrival. The order of `role` is random.
     pub(crate) role_changed: Arc<Notify>,
+    /// When this node lost its leader, unless it has a leader or has never had one.
+    pub(crate) leader_lost_at: Arc<Mutex<Option<MonoTime>>>,
     pub(crate) applied_membership: Arc<Mutex<Option<AppliedMembership>>>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) watchdog: Arc<Watchdog>,
@@ -162,6 +167,7 @@ impl SharedStatus {
             status,
             role,
             role_changed: Arc::default(),
+            leader_lost_at: Arc::default(),
             formats: Arc::default(),
             applied_membership,
             counters,
@@ -173,7 +179,10 @@ impl SharedStatus {
     }
 
     pub(crate) fn publish_role(&self, change: RoleChange) {
-        self.role.send_replace(change);
+        let before = self.role.send_replace(change);
+        if before.leader.is_some() || change.leader.is_some() {
+            *self.leader_lost_at.lock() = change.leader.is_none().then(clock::now);
+        }
         self.role_changed.notify_waiters();
     }
 
@@ -245,7 +254,11 @@ impl<E: Engine> Driver<E> {
                 }
                 _ => {}
             }
+            let sender = if let Input::Message { from, .. } = input { from } else { self.node };
             self.core.step(now, input);
+            if let Some(rollback) = self.core.engine().rollback() {
+                return Err(Divergence::of_rollback(rollback, sender).into());
+            }
         }
         loop {
             let actions = self.core.take();
@@ -281,30 +294,6 @@ impl<E: Engine> Driver<E> {
         Ok(())
     }
 
-    /// Sends the recent hashes, the position and the summary of the log to all members.
-    fn send_reports(&self) {
-        let EngineStatus { membership, commit_index, .. } = self.core.engine().status();
-        let report = self.consistency.report(&membership).with_format(self.shared.formats.own());
-        self.broadcast(&membership, &ReplicaMessage::AppliedHashes(report));
-        self.snapshots.report_position(membership.peers_of(self.node).collect());
-        let stored = self.shared.counters.stored.try_lock();
-        let summary = stored.map(|stored| LogSummary::of(&stored, commit_index, self.engines));
-        if let Some(summary) = summary {
-            self.broadcast(&membership, &ReplicaMessage::LogSummary(summary));
-        }
-    }
-
-    fn broadcast(&self, membership: &Membership, message: &ReplicaMessage) {
-        match codec::encode(message) {
-            Ok(payload) => {
-                for peer in membership.peers_of(self.node) {
-                    self.transport.send(peer, Lane::Bulk, payload.clone());
-                }
-            }
-            Err(error) => tracing::error!(%error, "message not encoded"),
-        }
-    }
-
     /// Returns the reason that a thread reported for exiting. Its channel closes shortly before the report arrives, and
     /// only the report names the cause, such as a full disk.
     async fn fatal_report(&mut self) -> Option<FatalError> {
@@ -334,61 +323,6 @@ impl<E: Engine> Driver<E> {
             }
         }
         Ok(false)
-    }
-
-    /// Converts a peer's message to an input if it is for the engine. Returns an error if a member's hashes show that
-    /// this replica has diverged.
-    fn on_peer_message(&mut self, message: PeerMessage<E::Message>) -> Result<Option<Input<E::Message>>, FatalError> {
-        let PeerMessage { from, content } = message;
-        match content {
-            PeerContent::Engine(message) => return Ok(Some(Input::Message { from, message })),
-            PeerContent::CrashHint => return Ok(Some(Input::CrashHint { peer: from })),
-            PeerContent::AppliedHashes(report) => {
-                let EngineStatus { membership, leader, .. } = self.core.engine().status();
-                if membership.contains(from) {
-                    self.consistency.on_report(from, &report, &membership, leader)?;
-                    self.shared.versions.on_report(from, report.version, &membership, clock::now());
-                    self.shared.formats.on_report(from, report.format(), &membership, clock::now());
-                    self.record_lag(from, &report.hashes);
-                }
-            }
-            PeerContent::EarlyReply(message) => self.on_early_reply(from, message),
-            PeerContent::LogSummary(summary) => {
-                let membership = self.shared.status.borrow().engine.membership.clone();
-                self.shared.counters.peer_logs.add(from, summary, &membership, clock::now());
-            }
-            PeerContent::SnapshotWanted { at_least } => {
-                let is_member = self.shared.status.borrow().engine.membership.members.contains_key(&from);
-                // A node that lags would take one useless snapshot for each request.
-                if is_member && at_least <= self.core.applied() {
-                    self.snapshots.send(SendSnapshot { to: from, at_least });
-                }
-            }
-        }
-        Ok(None)
-    }
-
-    /// Remembers a node's request for its own reply, or completes a request of this node with a member's reply.
-    fn on_early_reply(&self, from: NodeId, message: EarlyReplyMessage) {
-        if !self.shared.status.borrow().engine.membership.members.contains_key(&from) {
-            return;
-        }
-        match message {
-            EarlyReplyMessage::Wanted(id) if id.origin == from => self.shared.wanted_replies.add(id),
-            EarlyReplyMessage::Wanted(_) => {}
-            EarlyReplyMessage::Reply { id, index, reply } => {
-                self.pending.respond([(id, Response::Applied(Applied { index, reply: reply.0 }))]);
-            }
-        }
-    }
-
-    /// Records how far a peer's applied index, as its hashes show it, lags behind the commit index.
-    fn record_lag(&self, peer: NodeId, hashes: &[AppliedHash]) {
-        let Some(applied) = hashes.iter().map(|hash| hash.index).max() else { return };
-        let engine = &self.shared.status.borrow().engine;
-        let mut lags = self.shared.counters.reported_lags.lock();
-        lags.insert(peer, engine.commit_index.0.saturating_sub(applied.0));
-        lags.retain(|node, _| engine.membership.members.contains_key(node));
     }
 
     /// Converts a thread's report to an input, if the engine needs one. Returns a fatal report as the error.

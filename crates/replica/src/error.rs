@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use consensus_api::{EngineError, LogIndex, NodeId, REPLACE_NODE, StoreError};
+use consensus_api::{EngineError, LogIndex, NodeId, REPLACE_NODE, Rollback, StoreError};
 
 /// A [`StoreError`] that several waiting requests share.
 pub type PartError = Arc<StoreError>;
@@ -119,6 +119,8 @@ pub enum Difference {
     Entries,
     /// The replicas have applied the same entries, but have reached different states.
     State,
+    /// This replica lacks entries that it had stored.
+    LostEntries,
 }
 
 /// A difference between this replica and another voter, because of which this replica has stopped.
@@ -131,15 +133,33 @@ pub struct Divergence {
     pub index: LogIndex,
     /// The voter that differs from this replica.
     pub peer: NodeId,
-    /// Whether a majority of the voters agrees with `peer`. Otherwise `peer` is the leader, no majority agrees with
-    /// either replica, and this replica's data may be the right one.
+    /// Whether a majority of the voters agrees with `peer`. Otherwise no majority is known to agree with either
+    /// replica, and this replica's data may be the right one.
     pub is_outvoted: bool,
+}
+
+impl Divergence {
+    /// Describes the evidence that a message of `peer` has given.
+    pub(crate) fn of_rollback(rollback: Rollback, peer: NodeId) -> Divergence {
+        let (difference, index) = match rollback {
+            Rollback::OfThisNode(index) => (Difference::LostEntries, index),
+            Rollback::OfPeer(index) => (Difference::Entries, index),
+        };
+        Divergence { difference, index, peer, is_outvoted: false }
+    }
 }
 
 impl fmt::Display for Divergence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Divergence { difference, index, peer, is_outvoted } = self;
         match difference {
+            Difference::LostEntries => {
+                return write!(
+                    f,
+                    "node {peer} has seen this node store entry {index}, but the log lacked it at the start, so this \
+                     node's volume was rolled back or has lost writes; {REPLACE_NODE}"
+                );
+            }
             Difference::Entries => write!(
                 f,
                 "this node has applied other entries up to index {index} than node {peer}, so a disk has lost or \

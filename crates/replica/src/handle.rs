@@ -215,7 +215,8 @@ impl Replica {
             match self.request_once(deadline, abandoned, awaits, &request).await? {
                 Some(Response::Rejected(reason @ (Rejection::NoLeader | Rejection::NotLeader { .. }))) => {
                     let now = Instant::now();
-                    let until = *leader_deadline.get_or_insert((now + self.attempt_timeout).min(deadline));
+                    let until = *leader_deadline
+                        .get_or_insert_with(|| now + self.wait_for_leader(deadline.saturating_duration_since(now)));
                     // Try again after the pause, whatever ended it.
                     let _ = timeout_at((now + RETRY_PAUSE).min(until), role_changed).await;
                     if Instant::now() >= until {
@@ -225,6 +226,16 @@ impl Replica {
                 response => return Ok(response),
             }
         }
+    }
+
+    /// Returns how long a request that has this much time left may wait for a leader.
+    ///
+    /// A node that has lost its leader long ago is partitioned, and its clients should try another node at once. The wait also
+    /// ends well before the deadline, at which an attempt in progress would turn a rejection into an unknown outcome.
+    fn wait_for_leader(&self, left: Duration) -> Duration {
+        let lost_for = self.shared.leader_lost_at.lock().map_or(Duration::ZERO, |at| clock::now().since(at));
+        let election = self.attempt_timeout.saturating_mul(2).saturating_sub(lost_for);
+        election.max(RETRY_PAUSE).min(self.attempt_timeout).min(left - left / 4)
     }
 
     /// Sends a proposal, and waits for the state machine's reply.

@@ -75,6 +75,7 @@ mod receiver;
 mod recovery;
 mod repair;
 mod role_metrics;
+mod rollback_check;
 pub mod scrub;
 mod snapshots;
 mod supervisor;
@@ -107,6 +108,7 @@ use crate::error::fatal;
 use crate::handle::ATTEMPT_TIMEOUT_MARGIN;
 use crate::pending::Pending;
 use crate::receiver::PeerMessage;
+use crate::rollback_check::RollbackCheck;
 use crate::snapshots::{SnapshotDeps, SnapshotHandle, stored_bytes};
 use crate::supervisor::{ExitGuard, Shutdown, Worker, supervise, thread};
 use crate::transfer_task::TransferTask;
@@ -193,6 +195,7 @@ pub fn start<E: Engine>(config: ReplicaConfig, parts: Parts) -> Result<Replica, 
         formats: Arc::new(Versions::new(format)),
         ..SharedStatus::of(&core, newest)
     };
+    let rollbacks = RollbackCheck::new(boot, parts.log.is_synced().then(|| stored.last()));
     *shared.counters.stored.lock() = stored;
     shared.applied_membership.lock().clone_from(&applied.membership);
     let (completion_sender, completions) = mpsc::unbounded_channel();
@@ -227,6 +230,7 @@ pub fn start<E: Engine>(config: ReplicaConfig, parts: Parts) -> Result<Replica, 
         backlog: Default::default(),
         snapshots,
         consistency: ConsistencyCheck::new(node, version, (&applied).into()),
+        rollbacks,
         hashes_sent_at: MonoTime::default(),
     };
     let driver = runtime::spawn(driver.run());

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::consistency_check::HashReport;
 use crate::log_summary::LogSummary;
+use crate::rollback_check::RollbackMessage;
 use crate::transfer::{CatchUpPosition, TransferMessage};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,4 +20,6 @@ pub(crate) enum ReplicaMessage {
     LogSummary(LogSummary),
     /// Where the sender continues in the log, so that the receiver keeps the entries from there.
     Position(CatchUpPosition),
+    /// Part of the [check for rollbacks](crate::rollback_check).
+    Rollback(RollbackMessage),
 }

@@ -13,6 +13,7 @@ use crate::consistency_check::HashReport;
 use crate::early_reply::EarlyReplyMessage;
 use crate::log_summary::LogSummary;
 use crate::message::ReplicaMessage;
+use crate::rollback_check::RollbackMessage;
 use crate::transfer_task::TransferTask;
 use crate::watchdog::{Iteration, Watchdog};
 
@@ -29,6 +30,7 @@ pub(crate) enum PeerContent<M> {
     AppliedHashes(HashReport),
     EarlyReply(EarlyReplyMessage),
     LogSummary(LogSummary),
+    Rollback(RollbackMessage),
     SnapshotWanted {
         at_least: LogIndex,
     },
@@ -97,6 +99,7 @@ fn decode<M: serde::de::DeserializeOwned>(
         ReplicaMessage::AppliedHashes(hashes) => Ok(Some(PeerContent::AppliedHashes(hashes))),
         ReplicaMessage::LogSummary(summary) => Ok(Some(PeerContent::LogSummary(summary))),
         ReplicaMessage::SnapshotWanted { at_least } => Ok(Some(PeerContent::SnapshotWanted { at_least })),
+        ReplicaMessage::Rollback(message) => Ok(Some(PeerContent::Rollback(message))),
         ReplicaMessage::Position(position) => {
             // If the queue is full, the next report replaces this report.
             let _ = tasks.try_send(TransferTask::Position { from: incoming.from, position });

@@ -43,6 +43,18 @@ fn the_adaptive_delay_does_not_grow_with_hedges() {
 }
 
 #[test]
+fn the_adaptive_delay_follows_a_sync_in_progress() {
+    let mut node =
+        three_voters_with(|config| config.options.set(&HEDGING_DELAY_US, OptionValue::Number(0))).into_node(2);
+    node.propose(1);
+    node.tick(20);
+    assert!(last_request(&node, 2).is_some() && !node.unsynced.is_empty());
+    node.propose(2);
+    node.tick(40);
+    assert!(last_request(&node, 3).is_none());
+}
+
+#[test]
 fn the_adaptive_delay_does_not_grow_with_a_slow_fetch() {
     let mut node =
         three_voters_with(|config| config.options.set(&HEDGING_DELAY_US, OptionValue::Number(0))).into_node(2);
@@ -50,6 +62,7 @@ fn the_adaptive_delay_does_not_grow_with_a_slow_fetch() {
         node.propose(sequence);
         let is_hedged_after_1_ms = |_: &u64| {
             node.tick(1);
+            node.sync();
             last_request(node, 1 + sequence).is_some()
         };
         (1..50).find(is_hedged_after_1_ms).unwrap()
@@ -60,6 +73,7 @@ fn the_adaptive_delay_does_not_grow_with_a_slow_fetch() {
     node.receive(1, decided);
     node.tick(40);
     node.receive(1, learned(2, value(2)));
+    node.sync();
     assert_eq!(node.commit(), 2);
     assert!(delay_ms(&mut node, 2) <= before);
 }

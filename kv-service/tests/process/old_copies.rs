@@ -1,8 +1,11 @@
 //! Old copies of a node's data directory, which lack votes and entries that the node has promised since.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::{Duration, Instant};
+
+use tokio::time::sleep;
 
 use crate::cli::{program, run};
 use crate::harness::{Cluster, wait_for};
@@ -77,4 +80,64 @@ async fn a_copy_of_a_running_node_can_be_recovered_as_a_new_cluster(engine: &'st
     assert_eq!(cluster.http_client(&[1]).get("k").await.unwrap().unwrap(), "v");
 }
 
-tests!(each_engine: [a_copy_of_a_running_node_can_be_recovered_as_a_new_cluster, peers_reject_an_old_copy_of_a_stopped_node], paxos: [a_copy_of_a_running_node_never_starts]);
+/// Takes what a volume snapshot holds: the files of one instant, and the same lock file.
+async fn snapshot_volume(cluster: &mut Cluster, id: u64) -> PathBuf {
+    let copy = cluster.directory.path().join("copy");
+    cluster.http_client(&[id]).put_until_ok("before", "v").await;
+    cluster.assert_same_tables().await;
+    cluster.signal(id, "STOP");
+    copy_directory(&cluster.data_dir(id), &copy).await;
+    cluster.signal(id, "CONT");
+    fs::remove_file(copy.join("lock")).unwrap();
+    fs::hard_link(cluster.data_dir(id).join("lock"), copy.join("lock")).unwrap();
+    copy
+}
+
+async fn put_keys(cluster: &Cluster, id: u64, prefix: &str, count: u64) {
+    for number in 0..count {
+        cluster.http_client(&[id]).put_until_ok(&format!("{prefix}{number}"), "v").await;
+    }
+}
+
+async fn a_volume_that_was_rolled_back_is_refused(engine: &'static str) {
+    let mut cluster = Cluster::start(engine, 3).await;
+    let leader = cluster.leader().await;
+    let victim = cluster.others(leader)[0];
+    let snapshot = snapshot_volume(&mut cluster, victim).await;
+    // The members report their progress once a second.
+    let since = Instant::now();
+    while since.elapsed() < Duration::from_secs(3) {
+        put_keys(&cluster, victim, "after", 1).await;
+        sleep(Duration::from_millis(50)).await;
+    }
+    cluster.kill(victim);
+    cluster.node(victim).data_dir = snapshot;
+    for _ in 0..2 {
+        assert_refuses_to_run(&mut cluster, victim, "this node's volume was rolled back").await;
+    }
+    put_keys(&cluster, leader, "undisturbed", 1).await;
+}
+
+async fn the_only_copy_of_writes_that_a_rollback_has_lost_is_kept(engine: &'static str) {
+    let mut cluster = Cluster::start(engine, 3).await;
+    let snapshot = snapshot_volume(&mut cluster, 2).await;
+    cluster.kill(3);
+    put_keys(&cluster, 1, "lost", 30).await;
+    cluster.kill_all();
+    cluster.node(2).data_dir = snapshot;
+    [2, 3].into_iter().for_each(|id| cluster.run(id));
+    put_keys(&cluster, 2, "other", 40).await;
+    let mark = cluster.mark(1);
+    cluster.run(1);
+    assert_eq!(cluster.wait_for_exit(1).await.code(), Some(1));
+    let log = cluster.lines_since(mark).join("\n");
+    assert!(log.contains("rolled back") && log.contains("the only copy") && !log.contains("panicked"), "{log}");
+    let mut salvage = program(cluster.directory.path());
+    let report =
+        run(salvage.arg("salvage").arg(cluster.data_dir(1)).arg("--output").arg(cluster.directory.path().join("kept")))
+            .ok();
+    let kept: u64 = report.split(' ').nth(1).unwrap().parse().unwrap();
+    assert!(kept >= 30, "{report}");
+}
+
+tests!(each_engine: [a_volume_that_was_rolled_back_is_refused, the_only_copy_of_writes_that_a_rollback_has_lost_is_kept, a_copy_of_a_running_node_can_be_recovered_as_a_new_cluster, peers_reject_an_old_copy_of_a_stopped_node], paxos: [a_copy_of_a_running_node_never_starts]);

@@ -51,8 +51,8 @@ exemptions! {
         "A node that is partitioned from the leader need not serve quorum reads with voters that it has not learned of.",
         "A node asks the voters of its own configuration, and learns a newer one from them or from the leader.";
     SlowLeader:
-        "With Raft and Multi-Paxos, no time limit applies while the leader, or every quorum that it reaches, is slow.",
-        "Only the leader proposes, and a timeout detects only a leader that is silent.";
+        "With Raft and Multi-Paxos, requests have no time limit under a slow leader. Another check limits how long it leads.",
+        "Only the leader proposes, so each request waits for it, and so does a transfer of its leadership.";
     NoConnectedQuorum:
         "Raft and Multi-Paxos need not elect a leader unless the nodes of some quorum all reach each other.",
         "Elections assume such a quorum: the only node that reaches a quorum may have an outdated log.";

@@ -194,6 +194,11 @@ impl Network {
         !link.rates.is_empty() || !link.impairments.is_empty()
     }
 
+    /// Returns the shortest delay of a link.
+    pub(crate) fn delay_min(&self, from: NodeId, to: NodeId) -> Duration {
+        Duration::from_micros(self.faults_of(from, to).delay.least_us)
+    }
+
     /// Returns a link's rate in bytes per second, or `None` if transmission takes no time.
     pub(crate) fn rate(&self, from: NodeId, to: NodeId) -> Option<u64> {
         self.faults_of(from, to).bytes_per_second

@@ -231,6 +231,7 @@ fn act(world: &mut World, command: &Command) -> Result<(), ScriptError> {
         }
         Command::Stabilize { .. } => world.stabilize()?,
         Command::Persist { node, count } => world.persist(NodeId(*node), count.unwrap_or(usize::MAX))?,
+        Command::Kill(node) => world.kill(resolve(world, *node)?)?,
         Command::Crash { node, keep } => {
             let node = resolve(world, *node)?;
             let batches = world.unsynced_data(node).batches;

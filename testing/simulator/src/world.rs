@@ -100,6 +100,11 @@ pub struct WorldConfig {
     /// Removes the guards outside the engines: a store starts on an old copy of its files, and log output that nobody
     /// reads blocks its node.
     pub unguarded: bool,
+    /// The version that the nodes report to each other. With version 0 they measure no round trips, which keeps a transcript to
+    /// the messages of the protocol.
+    pub peer_version: u32,
+    /// While all disks are slow, one write in this many takes three syncs. Zero turns that off.
+    pub sync_spike_every: u64,
     pub trace_max: usize,
 }
 
@@ -129,6 +134,8 @@ impl Default for WorldConfig {
             checks_store: false,
             corrupt_chunks_permille: 0,
             unguarded: false,
+            peer_version: 0,
+            sync_spike_every: 0,
             trace_max: 100_000,
         }
     }
@@ -274,6 +281,9 @@ impl World {
         // The last process may have crashed between a snapshot and the trim.
         self.plan_trim(id)?;
         self.update_tick_interval(id);
+        for peer in self.ids().into_iter().filter(|peer| *peer != id) {
+            self.step_untraced(id, Input::PeerVersion { peer, version: self.config.peer_version });
+        }
         self.dispatch(id)
     }
 

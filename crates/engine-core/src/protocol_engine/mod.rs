@@ -20,14 +20,15 @@ mod requests;
 use consensus_api::{
     Ballot, Effects, Engine, EngineConfig, EngineError, EngineOption, EngineSet, EngineStatus, Era, Input, Leadership,
     LogIndex, MonoTime, Outgoing, Payload, Protocol, ProtocolInput, ProtocolOutput, Recovered, Rejection, RoleChange,
+    Rollback,
 };
 use serde::{Deserialize, Serialize};
 
 use self::deferred::DeferredCommands;
 use self::hedged::HedgedCommands;
 use self::kept_commands::KeptCommands;
-use self::leadership::{ApplyWait, CommitWait, Placement, QuorumProbe, Suspicion, Transfers};
-pub use self::leadership::{CRASH_HINTS, SLOW_DISK_HANDOVER};
+use self::leadership::{ApplyWait, CommitWait, Measurements, Placement, QuorumProbe, SlowLeader, Suspicion, Transfers};
+pub use self::leadership::{CRASH_HINTS, REPLACE_SLOW_LEADER, SLOW_DISK_HANDOVER};
 use self::reads::ReadBatches;
 use crate::apply_queue::ApplyQueue;
 use crate::detector::DiskActivity;
@@ -37,8 +38,13 @@ use crate::log_ticker::{LogTicker, OwnStamps};
 use crate::probe::{Probe, Reports};
 
 /// The options that every protocol has.
-const SHARED_OPTIONS: &[EngineOption] =
-    &[consensus_api::UNCOMMITTED_ENTRIES_MAX, consensus_api::INFLIGHT_MESSAGES_MAX, SLOW_DISK_HANDOVER, CRASH_HINTS];
+const SHARED_OPTIONS: &[EngineOption] = &[
+    consensus_api::UNCOMMITTED_ENTRIES_MAX,
+    consensus_api::INFLIGHT_MESSAGES_MAX,
+    SLOW_DISK_HANDOVER,
+    REPLACE_SLOW_LEADER,
+    CRASH_HINTS,
+];
 
 /// The messages between the nodes of an engine.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -77,6 +83,8 @@ pub struct ProtocolEngine<P: Protocol> {
     reads_repeated_at: MonoTime,
     transfers: Transfers,
     placement: Placement,
+    slow_leader: SlowLeader,
+    measurements: Measurements,
     commit_wait: Option<CommitWait>,
     apply_wait: Option<ApplyWait>,
     reports: Reports,
@@ -130,6 +138,8 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
             reads_repeated_at: now,
             transfers: Transfers::default(),
             placement: Placement::default(),
+            slow_leader: SlowLeader::default(),
+            measurements: Measurements::default(),
             commit_wait: None,
             apply_wait: None,
             reports: Reports::default(),
@@ -151,7 +161,13 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
 
     fn step(&mut self, now: MonoTime, input: Input<Self::Message>) {
         self.now = self.now.max(now);
+        if self.rollback().is_some() {
+            return;
+        }
         self.has_output |= !matches!(input, Input::Applied { .. });
+        if matches!(input, Input::Propose { .. } | Input::Read { .. }) {
+            self.measurements.count_request();
+        }
         match input {
             Input::Tick => self.step_protocol(ProtocolInput::Tick),
             Input::Message { from, message: EngineMessage::Protocol(message) } => {
@@ -173,6 +189,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
             Input::TransferLeadership { id, to } => self.on_admin_request(id, AdminRequest::TransferLeadership(to)),
             Input::SwitchEngine { id, to } => self.on_admin_request(id, AdminRequest::SwitchEngine(to)),
             Input::Campaign => self.on_campaign(),
+            Input::PeerVersion { peer, version } => self.on_peer_version(peer, version),
             Input::CrashHint { peer } => self.on_crash_hint(peer),
             Input::Persisted { write } => {
                 self.apply_queue.persisted(write);
@@ -207,6 +224,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
     }
 
     fn take_effects(&mut self) -> Effects<Self::Message> {
+        assert_eq!(self.rollback(), None, "a member has lost durable state");
         let output = if std::mem::take(&mut self.has_output) { self.take_output() } else { ProtocolOutput::default() };
         let ProtocolOutput { write, commit_index, mut log_read, snapshots, connected_peers, .. } = output;
         self.apply_queue.commit_through(commit_index);
@@ -241,6 +259,10 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
 
     fn status(&self) -> EngineStatus {
         self.protocol.status()
+    }
+
+    fn rollback(&self) -> Option<Rollback> {
+        self.protocol.rollback()
     }
 }
 
@@ -355,6 +377,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         if is_new_era || before.leader == Some(self.config.node) {
             self.transfers = Transfers::default();
             self.placement.forget_candidates();
+            self.slow_leader.forget_candidates();
             (self.commit_wait, self.apply_wait) = (None, None);
             self.abandon_reads(is_new_era);
         }

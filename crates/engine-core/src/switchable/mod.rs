@@ -22,8 +22,8 @@ use std::sync::Arc;
 use consensus_api::{
     AppliedMembership, Ballot, EngineConfig, EngineError, EngineInfo, EngineName, EngineSet, EngineStatus, Era,
     Leadership, LogId, LogIndex, LogTime, Membership, MonoTime, NodeId, Payload, Protocol, ProtocolInput,
-    ProtocolOutput, ReadMode, Recovered, Rejection, RequestId, Role, SharedEntry, Write, WriteId, WriteQuorum,
-    decode_ballot,
+    ProtocolOutput, ReadMode, Recovered, Rejection, RequestId, Role, Rollback, SharedEntry, Write, WriteId,
+    WriteQuorum, decode_ballot,
 };
 
 use self::catch_up::{CatchUp, LaggingPeers};
@@ -156,6 +156,10 @@ impl<A: Protocol, B: Protocol, C: Protocol> Protocol for Switchable<A, B, C> {
 
     fn status(&self) -> EngineStatus {
         EngineStatus { base_index: self.compacted, ..dispatch!(&self.running, it => it.status()) }
+    }
+
+    fn rollback(&self) -> Option<Rollback> {
+        dispatch!(&self.running, it => it.rollback())
     }
 
     fn is_active(&self, peer: NodeId) -> bool {

@@ -141,8 +141,8 @@ fn a_node_with_an_empty_log_ignores_acknowledgements_of_an_earlier_disk() {
 }
 
 #[test]
-#[should_panic(expected = "7 was acknowledged, but the log ends at 1")]
-fn a_node_that_has_lost_acknowledged_entries_panics() {
+#[should_panic(expected = "OfThisNode(LogIndex(7))")]
+fn a_node_that_has_lost_acknowledged_entries_produces_no_effects() {
     let mut node = RaftNode::with_disk(3, disk(&[1], ballot(1, 0), 0));
     node.receive(1, heartbeat(1, 1, 7, 7, 1));
 }

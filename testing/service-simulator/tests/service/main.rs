@@ -23,6 +23,7 @@ mod failover;
 mod leases;
 mod members;
 mod seeds;
+mod slow_leader;
 mod watches;
 
 use std::time::Duration;

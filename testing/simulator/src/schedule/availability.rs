@@ -42,6 +42,8 @@ pub(super) struct Availability {
     sitting_leader: Option<SittingLeader>,
     /// A leader that should transfer leadership because its disk hangs, and the time when this began.
     hung_leader: Option<(NodeId, MonoTime)>,
+    /// A leader that should transfer leadership because its links are slow, and the time when this began.
+    pub(super) slow_leader: Option<(NodeId, MonoTime)>,
     /// The ballot of the last leader that was seen working, and when it was seen.
     last_leader: Option<(Ballot, MonoTime)>,
 }
@@ -82,6 +84,7 @@ impl Run {
         counts.without_election_quorum += u64::from(is_in_force && leader.is_some());
         counts.frozen += u64::from(is_late);
         self.check_leader_changes()?;
+        self.check_slow_leader()?;
         self.check_hung_leader()
     }
 

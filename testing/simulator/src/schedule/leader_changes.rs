@@ -1,5 +1,5 @@
 //! Checks that the leadership settles: while the faults stay the same and no operator acts, the leader changes only a few
-//! times, however long that lasts.
+//! times, however long that lasts. A leader with slow links must not be the one that stays.
 
 use consensus_api::MonoTime;
 
@@ -18,6 +18,21 @@ pub(super) struct SteadyPeriod {
 }
 
 impl Run {
+    pub(super) fn check_slow_leader(&mut self) -> Result<(), RunError> {
+        let (now, before) = (self.world.now(), self.availability.slow_leader.take());
+        // Only under the steady load do the followers always keep up.
+        let leader = self.knobs.steady_load_interval.and_then(|_| self.world.replaceable_slow_leader());
+        let Some(leader) = leader else { return Ok(()) };
+        let since = before.filter(|(node, _)| *node == leader).map_or(now, |(_, since)| since);
+        // Each earlier leader may have lengthened the pause between two transfers.
+        let pause = self.election_timeout() * (2 << (2 * self.world.checks.leaders().min(5)));
+        if now.since(since) >= self.patience() + pause {
+            return Err(RunError::Slow(format!("node {leader} has led with slow links for {:?}", now.since(since))));
+        }
+        self.availability.slow_leader = Some((leader, since));
+        Ok(())
+    }
+
     pub(super) fn check_leader_changes(&mut self) -> Result<(), RunError> {
         let period = self.availability.steady_period.take();
         if let Err(exemption) = self.world.must_keep_leader() {

@@ -79,6 +79,9 @@ pub enum Command {
         /// QuePaxa: how long a node waits for the leader before it proposes a command itself. Default: adaptive.
         #[arg(key)]
         hedging_us: Option<u64>,
+        /// Whether the nodes measure their round trips, and replace a slow leader. Default: false.
+        #[arg(key)]
+        replace_slow_leader: Option<bool>,
         /// Whether candidates send pre-votes. Default: true.
         #[arg(key)]
         pre_vote: Option<bool>,
@@ -219,7 +222,9 @@ pub enum Command {
         #[arg(key)]
         count: Option<usize>,
     },
-    /// Crashes a node; the oldest `keep` pending writes survive, by default none: `crash 1 keep=1`.
+    /// Kills the process of a node, so its host gives the peers a crash hint: `kill 1`.
+    Kill(Target),
+    /// Crashes the host of a node; the oldest `keep` pending writes survive, by default none: `crash 1 keep=1`.
     Crash {
         node: Target,
         #[arg(key)]
@@ -264,6 +269,7 @@ impl Command {
             early_appends,
             hedging_us,
             pre_vote,
+            replace_slow_leader,
             check_quorum,
             lease_ppm,
             window_bytes,
@@ -299,6 +305,7 @@ impl Command {
         (config.links.delay, config.sync) = (exactly(link_ms), exactly(sync_ms));
         config.links.bytes_per_second = link_bytes_per_ms.map(|bytes| bytes * 1000);
         config.cpu.per_record = Duration::from_micros(entry_cpu_us.unwrap_or(0));
+        config.peer_version = if *replace_slow_leader == Some(true) { consensus_api::PEER_VERSION } else { 0 };
         config.seed = seed.unwrap_or(config.seed);
         config.commits_alone = commits_alone.map(NodeId);
         let limits = &mut config.limits;
@@ -381,6 +388,7 @@ impl Command {
             | Command::Persist { node, .. }
             | Command::Crash { node: Target::Node(node), .. }
             | Command::Read { node: Target::Node(node), .. }
+            | Command::Kill(Target::Node(node))
             | Command::Pause(node)
             | Command::Resume(node)
             | Command::Isolate(node) => vec![*node],

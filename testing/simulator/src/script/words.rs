@@ -23,6 +23,7 @@ impl Command {
             Command::Duplicate { .. } => "the network duplicates messages".into(),
             Command::Stabilize { .. } => "all pending work is done".into(),
             Command::Persist { node, .. } => format!("node {node} syncs"),
+            Command::Kill(node) => format!("{} is killed", target(*node)),
             Command::Crash { node, .. } => format!("{} crashes", target(*node)),
             Command::Restart(ids) => format!("restart of {}", nodes(ids)),
             Command::Pause(node) => format!("node {node} is paused"),

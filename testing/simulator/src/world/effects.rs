@@ -226,7 +226,10 @@ impl World {
         let begins_at = self.step_ends_at(id);
         let Some(node) = self.nodes.get_mut(&id) else { return };
         let delay = slowed_delay(self.config.sync, node.slowness.sync, &mut self.random);
-        let due = begins_at + delay.max(self.faults.sync_min()).max(self.faults.degraded_sync(id));
+        let (sync_min, every) = (self.faults.sync_min(), self.config.sync_spike_every);
+        let is_spike = every > 0 && !sync_min.is_zero() && self.random.below(every) == 0;
+        let due =
+            begins_at + delay.max(if is_spike { 3 * sync_min } else { sync_min }).max(self.faults.degraded_sync(id));
         let boot = node.boot;
         let Some(process) = node.process.as_mut() else { return };
         let waits = !process.writes.is_empty() || !process.trims.is_empty();

@@ -167,6 +167,17 @@ impl World {
         Ok(())
     }
 
+    /// Kills the process of a node. Its host keeps the pending writes, and gives a crash hint to the peers that it reaches.
+    pub(crate) fn kill(&mut self, peer: NodeId) -> Result<(), Violation> {
+        self.crash(peer, self.unsynced_data(peer))?;
+        for node in self.ids() {
+            if node != peer && !self.network.is_cut(peer, node) && !self.network.is_cut(node, peer) {
+                self.input(node, Event::Hinted(node, peer), Input::CrashHint { peer })?;
+            }
+        }
+        Ok(())
+    }
+
     fn stop(&mut self, id: NodeId) -> Result<(), Violation> {
         let unsynced_data = self.unsynced_data(id);
         self.crash(id, unsynced_data)

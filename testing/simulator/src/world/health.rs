@@ -17,12 +17,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use consensus_api::{Ballot, NodeId};
+use engine_core::REPLACE_SLOW_LEADER;
 
 use crate::exemptions::Exemption;
 use crate::world::World;
 use crate::world::request_log::RequestKind;
 
 const LOSS_PERMILLE_MAX: u64 = 50;
+const SLOW_LEADER_DELAY: Duration = Duration::from_millis(50);
 
 type Nodes = BTreeSet<NodeId>;
 
@@ -201,6 +203,22 @@ impl World {
         let leader = self.leader().filter(|id| self.is_up(*id) && self.faults.is_disk_hung(*id) && waits(id))?;
         let mut quorums = self.ids().into_iter().filter_map(|id| self.connected_quorum(id, None));
         (self.are_links_timely() && quorums.any(|nodes| self.is_linked_with_all(leader, &nodes))).then_some(leader)
+    }
+
+    /// Returns the leader if its only fault is a long delay to all other voters, and these are healthy and could replace it.
+    pub(crate) fn replaceable_slow_leader(&self) -> Option<NodeId> {
+        let is_on = self.config.peer_version > 0 && self.config.options.is_on(&REPLACE_SLOW_LEADER);
+        let leader = self.leader().filter(|id| is_on && self.is_healthy(*id) && self.are_links_timely())?;
+        let members = self.status(leader)?.membership;
+        let others: Nodes = members.all_voters().filter(|id| *id != leader).collect();
+        let could_replace = |id: &NodeId| {
+            self.is_healthy(*id)
+                && self.is_linked_with_all(*id, &others)
+                && self.can_talk(leader, *id)
+                && members.priority(*id) == members.priority(leader)
+                && self.network.delay_min(leader, *id) >= SLOW_LEADER_DELAY
+        };
+        (self.atlas.is_quorum(&others) && others.iter().all(could_replace)).then_some(leader)
     }
 
     /// Returns the minimum duration of a sync, which applies to every node.

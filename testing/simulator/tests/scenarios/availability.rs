@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use consensus_api::{EngineOptions, ReadMode};
+use consensus_api::{EngineOptions, OptionValue, ReadMode};
+use engine_core::REPLACE_SLOW_LEADER;
 use simulator::exemptions::Exemption;
 use simulator::faults::plan::{CrashPoint, Degradation, Fault, FaultPlan, PlannedFault, Target};
 use simulator::schedule::{Knobs, run_plan};
@@ -15,7 +16,7 @@ scenarios! {
         commands_for_a_lost_leader_do_not_starve_under_overload,
         followers_that_reach_only_the_leader_serve_writes_and_reads,
         the_leadership_settles_while_one_link_is_cut,
-        only_a_protocol_that_needs_its_leader_follows_a_leader_that_slows_gradually,
+        only_a_protocol_that_needs_its_leader_follows_a_leader_that_slows_gradually, a_leader_that_slows_gradually_is_replaced,
     }
 }
 
@@ -71,7 +72,20 @@ fn the_leadership_settles_while_one_link_is_cut<P: Protocol>() {
 
 fn only_a_protocol_that_needs_its_leader_follows_a_leader_that_slows_gradually<P: Protocol>() {
     let delay = Degradation::Delay(Shape::Isolate, Duration::from_millis(200));
-    let report = run::<P>(3, ONE_REGION, Fault::Gradual(Target::Leader, delay), Duration::from_secs(6));
+    let report = run_with::<P>(3, Fault::Gradual(Target::Leader, delay), Duration::from_secs(6), |knobs| {
+        (knobs.links.delay, knobs.sync) = (ONE_REGION, ONE_REGION);
+        knobs.options.set(&REPLACE_SLOW_LEADER, OptionValue::Bool(false));
+    });
     assert!(report.availability.latency_windows > 0 || P::FAMILY != Family::QuePaxa);
     assert_eq!(report.exemptions.of(Exemption::SlowLeader) == 0, P::FAMILY == Family::QuePaxa);
+}
+
+fn a_leader_that_slows_gradually_is_replaced<P: Protocol>() {
+    let delay = Degradation::Delay(Shape::Isolate, Duration::from_millis(200));
+    let report = run::<P>(3, ONE_REGION, Fault::Gradual(Target::Leader, delay), Duration::from_secs(12));
+    assert!(
+        report.counts.elections > 1 && report.exemptions.of(Exemption::SlowLeader) < 300,
+        "{:?}",
+        report.exemptions
+    );
 }

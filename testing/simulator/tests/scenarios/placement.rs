@@ -3,7 +3,8 @@
 use consensus_api::{NodeId, OptionValue};
 use engine_core::SLOW_DISK_HANDOVER;
 use simulator::WorldConfig;
-use simulator::faults::plan::{Fault, PlannedFault, Target};
+use simulator::faults::plan::{Degradation, Fault, PlannedFault, Target};
+use simulator::world::Shape;
 
 use super::sim::{FIVE, FOUR, MessageNames, ONE, Sim, THREE, TWO, election_timeouts, no_violation};
 
@@ -164,4 +165,34 @@ fn spikes_of_the_leaders_disk_cause_no_transfer<P: MessageNames>() {
         }
         assert_eq!(new_leaders_under_load(&mut sim, 3), []);
     }
+}
+
+/// QuePaxa's followers also claim the leadership, by a rule with its own back-off.
+#[test]
+fn the_voters_share_one_back_off() {
+    a_delay_that_follows_the_leadership_causes_few_transfers::<engine_raft::Raft>();
+    a_delay_that_follows_the_leadership_causes_few_transfers::<engine_multipaxos::MultiPaxos>();
+}
+
+/// The queue of a full uplink is such a delay. The pauses last 8, 32, 128 and 512 election timeouts.
+fn a_delay_that_follows_the_leadership_causes_few_transfers<P: MessageNames>() {
+    let mut sim = Sim::<P>::running_with(WorldConfig {
+        nodes: 5,
+        peer_version: consensus_api::PEER_VERSION,
+        ..WorldConfig::default()
+    });
+    sim.campaign(ONE);
+    sim.run(1);
+    let mut transfers = 0;
+    for _ in 0..60 {
+        let leader = sim.world.leader().unwrap();
+        let delay = Degradation::Delay(Shape::Isolate, election_timeouts(1) / 10);
+        let fault = sim.inject(Fault::Gradual(Target::Node(leader), delay), 1);
+        while sim.world.worsen(&fault) {}
+        sim.run(5);
+        sim.elects_leader_within(2);
+        transfers += u32::from(!sim.leads(leader));
+        no_violation(sim.world.remove_fault(&fault));
+    }
+    assert_eq!(transfers, 4);
 }

@@ -9,7 +9,8 @@
 //! | commits nothing, while a voter reaches a working quorum | step down | [`blocked_leader`] |
 //! | has a state machine that hangs, while a voter has applied more | transfer to that voter | [`stalled_applier`] |
 //! | knows a healthy voter with a higher priority or a much faster disk | transfer to that voter | [`placement`] |
-//! | suspects one of the last three cases | probe the voters | [`probes`] |
+//! | knows a healthy voter under which puts would be faster | transfer to that voter | [`slow_leader`] |
+//! | lacks the facts for one of the last four cases | probe the voters | [`probes`], [`measurements`] |
 //!
 //! An operator can also request a transfer. The protocol itself steps down if it sees a higher ballot, or hears no quorum
 //! for an election timeout ([`QuorumActivity`](crate::detector::QuorumActivity)). In the second case, a leader with a
@@ -17,8 +18,11 @@
 
 mod blocked_leader;
 mod crashed_leader;
+mod measurements;
 mod placement;
 mod probes;
+mod score;
+mod slow_leader;
 mod stalled_applier;
 mod stalled_disk;
 mod transfer;
@@ -29,10 +33,14 @@ use self::blocked_leader::Blocking;
 pub(super) use self::blocked_leader::CommitWait;
 pub use self::crashed_leader::CRASH_HINTS;
 pub(super) use self::crashed_leader::Suspicion;
+pub(super) use self::measurements::Measurements;
 use self::placement::ClusterView;
 pub(super) use self::placement::Placement;
 pub use self::placement::SLOW_DISK_HANDOVER;
 pub(super) use self::probes::QuorumProbe;
+use self::slow_leader::FasterLeader;
+pub use self::slow_leader::REPLACE_SLOW_LEADER;
+pub(super) use self::slow_leader::SlowLeader;
 pub(super) use self::stalled_applier::ApplyWait;
 use self::stalled_disk::StalledDisk;
 pub(super) use self::transfer::{TransferReason, Transfers};
@@ -49,6 +57,7 @@ struct Observations {
     voter_ahead: Option<NodeId>,
     /// A voter that should lead instead.
     better_leader: Option<NodeId>,
+    faster_leader: Option<FasterLeader>,
     /// If the leader needs reports: the voters whose own connections matter too.
     to_probe: Option<Vec<NodeId>>,
 }
@@ -76,6 +85,9 @@ fn decide(observations: Observations) -> Decision {
         Observations { blocking: Some(Blocking::Confirmed), .. } => StepDown,
         Observations { voter_ahead: Some(voter), .. } => Transfer(TransferReason::ApplierStalled, Some(voter)),
         Observations { better_leader: Some(voter), .. } => Transfer(TransferReason::Placement, Some(voter)),
+        Observations { faster_leader: Some((voter, until)), .. } => {
+            Transfer(TransferReason::Slow { until }, Some(voter))
+        }
         Observations { to_probe: Some(voters), .. } => Probe(voters),
         Observations { .. } => Stay,
     }
@@ -119,6 +131,11 @@ impl<P: Protocol> ProtocolEngine<P> {
     fn observe_voters(&mut self, observations: &mut Observations) {
         self.reports.expire(self.now, self.config.timing.election_timeout);
         let status = self.protocol.status();
+        self.placement.record_commit(status.commit_index);
+        self.measurements.expire(self.now, self.config.timing.election_timeout);
+        if [REPLACE_SLOW_LEADER, SLOW_DISK_HANDOVER].iter().any(|option| self.config.options.is_on(option)) {
+            self.measure_if_due(&status.membership, self.slow_leader.has_candidates());
+        }
         observations.blocking = self.observe_blocking(&status);
         observations.to_probe = observations.blocking.map(|_| status.membership.all_voters().collect());
         if self.transfers.is_pending() || observations.blocking == Some(Blocking::Confirmed) {
@@ -129,13 +146,16 @@ impl<P: Protocol> ProtocolEngine<P> {
             observations.to_probe.get_or_insert_default();
         }
         if status.is_changing {
+            self.slow_leader.forget_candidates();
             return self.placement.forget_candidates();
         }
+        let interval = self.config.timing.election_timeout / placement::CHECKS_PER_TIMEOUT;
+        observations.faster_leader = self.observe_slow_leader(&status.membership, interval);
         let view = ClusterView {
             config: &self.config,
             members: &status.membership,
             reports: &self.reports,
-            commit_index: status.commit_index,
+
             disk_latency: self.disk.median_latency(),
             persisted: self.disk.persisted(),
         };

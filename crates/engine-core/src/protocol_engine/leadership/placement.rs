@@ -35,27 +35,28 @@ pub const SLOW_DISK_HANDOVER: EngineOption = EngineOption::optimisation(
 );
 
 /// A leader whose disk is slower by this threshold gives up its leadership.
-const MUCH_SLOWER: Threshold = Threshold { factor: 4, difference: Duration::from_millis(10) };
+pub(super) const MUCH_SLOWER: Threshold = Threshold { factor: 4, difference: Duration::from_millis(10) };
 /// A voter whose disk is slower by this threshold is not a candidate.
-const CLEARLY_SLOWER: Threshold = Threshold { factor: 2, difference: Duration::from_millis(5) };
+pub(super) const CLEARLY_SLOWER: Threshold = Threshold { factor: 2, difference: Duration::from_millis(5) };
 
-/// How long a voter must be a candidate before the first transfer, in election timeouts.
-const SLOW_DISK_WAIT_TIMEOUTS: u32 = 2;
-const PRIORITY_WAIT_TIMEOUTS: u32 = 10;
+/// How long a voter must be a candidate before the first transfer, in election timeouts. The short wait applies to a
+/// leader that is much slower.
+pub(super) const SHORT_WAIT_TIMEOUTS: u32 = 2;
+pub(super) const LONG_WAIT_TIMEOUTS: u32 = 10;
 const DOUBLINGS_MAX: u32 = 7;
 /// The doublings are forgotten after this many election timeouts without a transfer: twice the maximum wait.
-const FORGET_AFTER_TIMEOUTS: u32 = (2 * PRIORITY_WAIT_TIMEOUTS) << DOUBLINGS_MAX;
+const FORGET_AFTER_TIMEOUTS: u32 = (2 * LONG_WAIT_TIMEOUTS) << DOUBLINGS_MAX;
 
-const CHECKS_PER_TIMEOUT: u32 = 4;
+pub(super) const CHECKS_PER_TIMEOUT: u32 = 4;
 
 /// A latency exceeds another latency if it does so both by the factor and by the difference.
-struct Threshold {
+pub(super) struct Threshold {
     factor: u32,
     difference: Duration,
 }
 
 impl Threshold {
-    fn is_exceeded(&self, latency: Duration, other: Duration) -> bool {
+    pub(super) fn is_exceeded(&self, latency: Duration, other: Duration) -> bool {
         latency >= other.saturating_mul(self.factor).max(other.saturating_add(self.difference))
     }
 }
@@ -65,7 +66,7 @@ pub(crate) struct ClusterView<'a> {
     pub(crate) config: &'a EngineConfig,
     pub(crate) members: &'a Membership,
     pub(crate) reports: &'a Reports,
-    pub(crate) commit_index: LogIndex,
+
     pub(crate) disk_latency: Duration,
     pub(crate) persisted: WriteId,
 }
@@ -122,7 +123,7 @@ pub(crate) struct Placement {
     checked_at: MonoTime,
     // Since when each voter has been a candidate, and the leader's last durable write at that time.
     candidates: BTreeMap<NodeId, (MonoTime, WriteId)>,
-    // The commit index at the last `CHECKS_PER_TIMEOUT` checks.
+    // The commit index at the checks of the last election timeout.
     commits: VecDeque<LogIndex>,
     // These two fields are kept when the node stops leading.
     doublings: u32,
@@ -145,10 +146,23 @@ impl Placement {
         self.commits.clear();
     }
 
+    /// Records the commit index at a check.
+    pub(super) fn record_commit(&mut self, commit_index: LogIndex) {
+        if self.commits.len() > CHECKS_PER_TIMEOUT as usize {
+            self.commits.pop_front();
+        }
+        self.commits.push_back(commit_index);
+    }
+
+    /// Returns the commit index of about an election timeout ago.
+    pub(super) fn earlier_commit(&self) -> LogIndex {
+        self.commits.front().copied().unwrap_or_default()
+    }
+
     /// Updates the candidates. Returns the successor if the leader should transfer its leadership now.
     pub(crate) fn check(&mut self, view: &ClusterView<'_>, now: MonoTime) -> Option<NodeId> {
         if !view.needs_reports() {
-            self.forget_candidates();
+            self.candidates.clear();
             return None;
         }
         self.update_candidates(view, now);
@@ -166,11 +180,7 @@ impl Placement {
     }
 
     fn update_candidates(&mut self, view: &ClusterView<'_>, now: MonoTime) {
-        let must_have_applied = self.commits.front().copied().unwrap_or(view.commit_index);
-        if self.commits.len() == CHECKS_PER_TIMEOUT as usize {
-            self.commits.pop_front();
-        }
-        self.commits.push_back(view.commit_index);
+        let must_have_applied = self.earlier_commit();
         let is_candidate = |node: &NodeId| view.is_wanted(*node) && view.is_healthy(*node, must_have_applied);
         let since = |node| (node, self.candidates.get(&node).copied().unwrap_or((now, view.persisted)));
         self.candidates = view.members.voters.iter().copied().filter(is_candidate).map(since).collect();
@@ -182,8 +192,8 @@ impl Placement {
         let has_passed = |timeouts: u32| now.since(*since) >= timeout.saturating_mul(timeouts << self.doublings);
         // An idle leader keeps the latency of its last writes, which may have been a spike.
         let has_written = view.persisted.0 >= persisted.0 + LATENCY_SAMPLES as u64;
-        view.is_preferred(node) && has_passed(PRIORITY_WAIT_TIMEOUTS)
-            || view.relieves_slow_disk(node) && has_written && has_passed(SLOW_DISK_WAIT_TIMEOUTS)
+        view.is_preferred(node) && has_passed(LONG_WAIT_TIMEOUTS)
+            || view.relieves_slow_disk(node) && has_written && has_passed(SHORT_WAIT_TIMEOUTS)
     }
 }
 
@@ -223,14 +233,8 @@ mod tests {
         let report = Report { requested_at_micros: 0, ballot: Ballot::ZERO, applied, disk_latency, reached };
         let (mut placement, mut reports, mut now) = (Placement::default(), Reports::default(), MonoTime::default());
         reports.record(NodeId(2), report, now);
-        let view = ClusterView {
-            config: &config,
-            members: &members,
-            reports: &reports,
-            commit_index: applied,
-            disk_latency,
-            persisted: WriteId(0),
-        };
+        let view =
+            ClusterView { config: &config, members: &members, reports: &reports, disk_latency, persisted: WriteId(0) };
 
         for expected in [10, 20, 40, 80, 160, 320, 640, 1280, 1280] {
             assert_eq!(wait_for_transfer(&mut placement, &view, &mut now), Some(expected));

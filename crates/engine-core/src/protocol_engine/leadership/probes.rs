@@ -48,7 +48,9 @@ enum Purpose {
 impl<P: Protocol> ProtocolEngine<P> {
     pub(crate) fn on_probe(&mut self, from: NodeId, probe: Probe) {
         match probe {
-            Probe::Request { .. } if self.is_disk_stalled() => {}
+            Probe::Request { .. } | Probe::Measure(_) if self.is_disk_stalled() => {}
+            Probe::Measure(request) => self.on_measure(from, request),
+            Probe::Measurement(measurement) => self.on_measurement(from, *measurement),
             Probe::Request { sent_at_micros, probes_voters } => {
                 self.reports.expire(self.now, self.config.timing.election_timeout);
                 let report = Report {
@@ -143,7 +145,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         }
     }
 
-    fn send_probe(&mut self, to: NodeId, probe: Probe) {
+    pub(super) fn send_probe(&mut self, to: NodeId, probe: Probe) {
         let message = EngineMessage::Probe(probe);
         self.effects.messages.push(Outgoing { to, lane: Lane::Control, after: WriteId(0), message });
     }

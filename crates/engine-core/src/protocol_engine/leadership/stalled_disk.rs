@@ -6,6 +6,7 @@
 
 use consensus_api::{NodeId, Protocol};
 
+use super::placement::{MUCH_SLOWER, SLOW_DISK_HANDOVER};
 use super::transfer::{Extension, TransferReason};
 use crate::ProtocolEngine;
 use crate::detector::stall_timeout;
@@ -61,6 +62,9 @@ impl<P: Protocol> ProtocolEngine<P> {
         }
         // If all disks always need longer than the stall timeout, each leader would otherwise hand over to the next.
         self.transfers.paused_until = self.disk.overdue_at();
+        if self.is_disk_like_peers() {
+            self.transfers.paused_until = self.now + self.config.timing.heartbeat_interval;
+        }
         if self.now < self.transfers.paused_until {
             return None;
         }
@@ -71,6 +75,13 @@ impl<P: Protocol> ProtocolEngine<P> {
         }
         let may_block = self.disk.is_hung(self.now, &self.config.timing) && self.may_block_others();
         may_block.then_some(StalledDisk::MayBlockOthers)
+    }
+
+    /// Returns whether no peer's disk is much faster than the write in progress. If all syncs take a second, a write of three
+    /// seconds costs less than the election that would avoid it.
+    fn is_disk_like_peers(&self) -> bool {
+        let fastest = self.measurements.fastest_disk().filter(|_| self.config.options.is_on(&SLOW_DISK_HANDOVER));
+        fastest.is_some_and(|peer| !MUCH_SLOWER.is_exceeded(self.disk.busy_for(self.now), peer))
     }
 
     /// Returns whether the others might commit what this leader cannot. Suppose that the disk of leader 1 of five hangs,

@@ -29,6 +29,10 @@ pub(crate) enum TransferReason {
     ApplierStalled,
     /// Another voter has a higher priority or a much faster disk.
     Placement,
+    /// Puts would be faster under another voter. Slow links need more time, so the transfer is repeated until `until`.
+    Slow {
+        until: MonoTime,
+    },
 }
 
 /// The state of a leader's leadership transfers.
@@ -101,6 +105,11 @@ impl<P: Protocol> ProtocolEngine<P> {
         self.update_extension();
         let (reason, transfer) = self.transfers.pending.take_if(|(_, transfer)| transfer.is_over(self.now))?;
         if self.extend_transfer(reason, transfer.to) {
+            return None;
+        }
+        if matches!(reason, TransferReason::Slow { until } if self.now < until)
+            && self.begin_transfer(reason, Some(transfer.to)).is_ok()
+        {
             return None;
         }
         self.transfers.failed = Some(transfer.to);

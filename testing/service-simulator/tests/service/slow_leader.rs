@@ -1,0 +1,129 @@
+//! The leadership leaves slow and cut links, moves towards the clients, and does not oscillate.
+
+use std::time::Duration;
+
+use consensus_api::{MemberChange, NodeId};
+use kv_client::http::WriteOptions;
+use runtime::time::{Instant, sleep};
+use service_simulator::peers::Path;
+use service_simulator::{Cluster, Costs};
+
+use crate::{SECOND, http, start};
+
+fn delay_links(cluster: &Cluster, node: NodeId, delay_ms: u64) {
+    cluster.set_paths(
+        |from, to, lan| if from == node || to == node { Path { delay_us: 1000 * delay_ms, ..lan } } else { lan },
+    );
+}
+
+fn leaderships(cluster: &Cluster) -> u64 {
+    cluster.ids().into_iter().map(|id| cluster.counts(id).leaderships).sum()
+}
+
+/// Sends puts to a node, none of which may fail. Returns the latency of the last put.
+async fn put_for(cluster: &Cluster, node: NodeId, seconds: u32) -> Duration {
+    let (client, until) = (http(cluster, &[node]), Instant::now() + seconds * SECOND);
+    loop {
+        let since = Instant::now();
+        client.put(b"k", "v".into(), WriteOptions::default()).await.unwrap();
+        if since >= until {
+            return since.elapsed();
+        }
+        sleep(SECOND / 20).await;
+    }
+}
+
+async fn a_slow_leader_is_replaced_although_it_has_all_clients(engine: &str) {
+    let (cluster, [leader, follower, _]) = start(engine).await;
+    put_for(&cluster, leader, 3).await;
+    let before = leaderships(&cluster);
+    delay_links(&cluster, leader, 200);
+    put_for(&cluster, leader, 5).await;
+    assert!(put_for(&cluster, follower, 0).await < SECOND / 50);
+    put_for(&cluster, leader, 60).await;
+    assert_eq!(leaderships(&cluster), before + 1);
+}
+
+async fn a_higher_priority_keeps_a_slow_leader(engine: &str) {
+    let (cluster, [leader, follower, _]) = start(engine).await;
+    put_for(&cluster, leader, 1).await;
+    cluster.node(leader).unwrap().change_members(&[MemberChange::SetPriority(leader, 9)]).await.unwrap();
+    sleep(SECOND).await;
+    let before = leaderships(&cluster);
+    delay_links(&cluster, leader, 100);
+    put_for(&cluster, follower, 20).await;
+    assert_eq!((cluster.leader(), leaderships(&cluster)), (Some(leader), before));
+}
+
+async fn an_option_keeps_a_slow_leader(engine: &str) {
+    let flags = vec![format!("--engine={engine}"), "--engine-option=replace-slow-leader=false".to_owned()];
+    let cluster = Cluster::new(vec![flags; 3], 3, &Costs::typical()).unwrap();
+    let leader = cluster.wait_for_leader().await.unwrap();
+    delay_links(&cluster, leader, 100);
+    put_for(&cluster, leader, 20).await;
+    assert_eq!(cluster.leader(), Some(leader));
+}
+
+async fn the_node_that_reaches_both_ends_of_a_cut_link_leads(engine: &str) {
+    let (cluster, [leader, middle, end]) = start(engine).await;
+    sleep(3 * SECOND).await;
+    let before = leaderships(&cluster);
+    cluster.set_paths(|from, to, lan| Path { is_cut: from != middle && to != middle, ..lan });
+    put_for(&cluster, leader, 10).await;
+    put_for(&cluster, end, 30).await;
+    assert_eq!((cluster.leader(), leaderships(&cluster)), (Some(middle), before + 1));
+}
+
+async fn the_leader_follows_a_load_that_alternates_less_and_less_often(engine: &str) {
+    let (cluster, [_, one, other]) = start(engine).await;
+    cluster.set_paths(|_, _, lan| Path { delay_us: 30_000, ..lan });
+    put_for(&cluster, one, 15).await;
+    assert_eq!(cluster.leader(), Some(one));
+    let before = leaderships(&cluster);
+    for node in [other, one].repeat(8) {
+        put_for(&cluster, node, 15).await;
+    }
+    assert!((1..=3).contains(&(leaderships(&cluster) - before)), "{}", leaderships(&cluster) - before);
+}
+
+async fn a_long_write_among_slow_disks_deposes_no_leader(engine: &str) {
+    let (cluster, [leader, follower, _]) = start(engine).await;
+    let delay_disk = |id, delay| cluster.change_costs(id, |costs| costs.disk_delay = delay);
+    sleep(3 * SECOND).await;
+    let before = leaderships(&cluster);
+    cluster.ids().into_iter().for_each(|id| delay_disk(id, SECOND));
+    put_for(&cluster, follower, 20).await;
+    delay_disk(leader, 3 * SECOND);
+    put_for(&cluster, follower, 3).await;
+    delay_disk(leader, SECOND);
+    put_for(&cluster, follower, 10).await;
+    assert_eq!(leaderships(&cluster), before);
+}
+
+async fn each_node_of_a_ring_serves_or_refuses_at_once(engine: &str) {
+    let cluster = Cluster::of(engine, 5).await.unwrap();
+    cluster.wait_for_leader().await.unwrap();
+    cluster.set_paths(|from, to, lan| Path { is_cut: matches!(from.0.abs_diff(to.0), 2 | 3), ..lan });
+    sleep(6 * SECOND).await;
+    let mut ids = cluster.ids();
+    for _ in 0..ids.len() {
+        ids.rotate_left(1);
+        let since = Instant::now();
+        http(&cluster, &ids).put(b"k", "v".into(), WriteOptions::default()).await.unwrap();
+        http(&cluster, &ids).get(b"k", Default::default()).await.unwrap();
+        assert!(since.elapsed() < SECOND / 5, "{:?} with {ids:?}", since.elapsed());
+        // This client backs off between the nodes that it tries.
+        cluster.client().connect().await.unwrap().put("k", "v").await.unwrap();
+        assert!(since.elapsed() < SECOND, "{:?}", since.elapsed());
+    }
+}
+
+with_each_engine!(
+    a_slow_leader_is_replaced_although_it_has_all_clients,
+    a_higher_priority_keeps_a_slow_leader,
+    an_option_keeps_a_slow_leader,
+    the_node_that_reaches_both_ends_of_a_cut_link_leads,
+    the_leader_follows_a_load_that_alternates_less_and_less_often,
+    a_long_write_among_slow_disks_deposes_no_leader,
+    each_node_of_a_ring_serves_or_refuses_at_once,
+);
