@@ -42,6 +42,8 @@ pub enum Action {
     Kill(u64),
     /// Kills the node that leads.
     KillLeader,
+    /// Stops the leader's host, so that neither peers nor clients hear anything from it.
+    PowerOffLeader,
     /// Starts a node that was killed.
     Start(u64),
     /// Suspends a node.

@@ -9,6 +9,7 @@ use kv_api::{Command, Expect};
 use quorate::Node;
 use runtime::time::{Instant, sleep, timeout};
 use scenario::{Action, Change, Route};
+use service_simulator::Cluster;
 
 use crate::simulation::{Simulated, Simulation, invalid, wait};
 
@@ -22,6 +23,11 @@ impl Simulation<'_> {
     pub(crate) async fn perform_action(&mut self, action: &Action, limit: Instant) -> Simulated<bool> {
         match action {
             Action::Kill(node) => self.kill(self.id(*node)),
+            Action::PowerOffLeader => {
+                if let Some(leader) = self.cluster.leader() {
+                    self.kill_with(leader, Cluster::power_off);
+                }
+            }
             Action::KillLeader => self.cluster.leader().into_iter().for_each(|leader| self.kill(leader)),
             Action::Start(node) => self.cluster.start(self.id(*node)).map_err(invalid)?,
             Action::Pause(node) => self.set_paused(self.id(*node), true),
@@ -45,7 +51,11 @@ impl Simulation<'_> {
     }
 
     pub(crate) fn kill(&mut self, node: NodeId) {
-        self.cluster.kill(node);
+        self.kill_with(node, Cluster::kill);
+    }
+
+    fn kill_with(&mut self, node: NodeId, stop: fn(&Cluster, NodeId)) {
+        stop(&self.cluster, node);
         self.killed.insert(node);
         self.paused.remove(&node);
     }

@@ -66,15 +66,23 @@ pub(super) async fn run_steps(
             fault => perform(fault, cluster).await?,
         }
     }
+    // A node that no later step resumes stands for a dead host.
+    if steps.iter().all(|step| step.at_ms < span_ms.end) {
+        for id in Vec::from_iter(cluster.nodes.iter().filter(|(_, node)| node.is_paused).map(|(id, _)| *id)) {
+            sleep_until(time(span_ms.end)).await;
+            cluster.signal(id, Signal::Kill).await?;
+        }
+    }
     Ok(changes)
 }
 
 async fn perform(fault: &Action, cluster: &mut Cluster<'_>) -> Result<(), BoxError> {
     match *fault {
         Action::Kill(node) => cluster.signal(cluster.id(node), Signal::Kill).await?,
-        Action::KillLeader => {
+        Action::KillLeader | Action::PowerOffLeader => {
+            let signal = if *fault == Action::KillLeader { Signal::Kill } else { Signal::Pause };
             for node in leaders(cluster).await?.into_iter().take(1) {
-                cluster.signal(cluster.id(node), Signal::Kill).await?;
+                cluster.signal(cluster.id(node), signal).await?;
             }
         }
         Action::Start(node) => cluster.start_node(cluster.id(node)).await?,

@@ -43,6 +43,8 @@ pub(crate) enum Event {
     Kill(u64),
     /// Kills the node that leads at that time.
     KillLeader,
+    /// Stops the host of the node that leads at that time. A real process is paused until the end, and is then killed.
+    PowerOffLeader,
     /// Kills a node, and starts it again.
     Restart {
         node: u64,
@@ -125,7 +127,15 @@ impl Event {
 
     /// Returns whether the event needs only signals, so that it works with any program.
     pub(super) fn is_signal(&self) -> bool {
-        matches!(self, Event::Kill(_) | Event::KillLeader | Event::Restart { .. } | Event::Pause { .. } | Event::Heal)
+        matches!(
+            self,
+            Event::Kill(_)
+                | Event::KillLeader
+                | Event::PowerOffLeader
+                | Event::Restart { .. }
+                | Event::Pause { .. }
+                | Event::Heal
+        )
     }
 
     /// Returns the node that the event stops, and how long until it runs again by itself.

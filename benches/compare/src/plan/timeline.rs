@@ -154,6 +154,7 @@ impl Case {
     fn add_fault(&self, event: &Event, at_ms: u64, id: FaultId, edits: &mut Edits) {
         match *event {
             Event::Kill(node) => edits.add(at_ms, Edit::Do(Action::Kill(node))),
+            Event::PowerOffLeader => edits.add(at_ms, Edit::Do(Action::PowerOffLeader)),
             Event::KillLeader => edits.add(at_ms, Edit::Do(Action::KillLeader)),
             Event::Restart { node, after_ms } => {
                 edits.add_pair(at_ms, after_ms, Action::Kill(node), Action::Start(node))
