@@ -61,6 +61,12 @@ async fn the_engines_are_current(browser: &Browser) {
 
 async fn a_visitor_sees_which_engine_serves_first(browser: &Browser) {
     open(browser, "start").await;
+    browser.run(STATUS_AT_END).await;
+    press(browser, "Kill its process").await;
+    assert_eq!(browser.run(STATUS_AT_END).await, json!(["serving", "serving", "serving"]));
+    assert_eq!(browser.run("return player.timeline.script.includes('kill leader')").await, true);
+
+    open(browser, "start").await;
     assert_eq!(browser.run(STATUS_AT_END).await, json!(["serving", "serving", "serving"]));
     browser.run("scrollTo(0, 0); all('#speed')[0].value = 4").await;
     press(browser, "Crash the leader").await;

@@ -23,11 +23,11 @@ function putAction({ script }, target, name) {
 
 const readAction = (target, name) => ({ caption: `A client sends a read to ${name}.`, commands: [`read ${target}`] });
 
-function crashLeaderAction(situation) {
+function stopLeaderAction(situation, verb, caption) {
   const put = putAction(situation, "follower", "a follower at the same moment");
   return {
-    caption: `The leader crashes. ${put.caption} Which engine serves it first?`,
-    commands: ["crash leader", ...put.commands],
+    caption: `${caption} ${put.caption} Which engine serves it first?`,
+    commands: [`${verb} leader`, ...put.commands],
     obstacle: leaderObstacle(situation),
   };
 }
@@ -78,7 +78,8 @@ function switchMenu(situation) {
 function mainActions(situation) {
   const obstacle = followerObstacle(situation);
   return [
-    { label: "Crash the leader", ...crashLeaderAction(situation) },
+    { label: "Crash the leader", ...stopLeaderAction(situation, "crash", "The leader's host dies silently.") },
+    { label: "Kill its process", ...stopLeaderAction(situation, "kill", "The leader is killed, and its host says so.") },
     { label: "Put", obstacle, ...putAction(situation, "follower", "a follower") },
     { label: "Read", obstacle, ...readAction("follower", "a follower") },
     { label: "Restart nodes", ...restartAction(situation) },
@@ -113,6 +114,7 @@ function nodeMenu(situation, id) {
     { label: "Put here", ...putAction(situation, id, node) },
     { label: "Read here", ...readAction(id, node) },
     choice("Crash", "crashes", "crash"),
+    choice("Kill the process", "is killed", "kill"),
     choice("Pause", "is paused, and does not notice it", "pause"),
     choice("Start an election", "starts an election", "campaign"),
   ];
