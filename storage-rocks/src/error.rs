@@ -18,7 +18,7 @@ pub(crate) const REPAIR_TABLES: &str = "the tables need a repair from the log, a
 #[non_exhaustive]
 pub enum StorageError {
     /// A file system operation failed.
-    #[error("cannot {doing} {path}: {source}; check the disk's free space and the directory's permissions")]
+    #[error("cannot {doing} {path}: {source}; {}", io_remedy(source))]
     Io {
         /// The operation, as a verb phrase.
         doing: &'static str,
@@ -444,5 +444,12 @@ fn is_damage(error: &rocksdb::Error) -> bool {
 
 /// Returns the advice for an error of RocksDB. A restart does not help against damage.
 fn remedy(error: &rocksdb::Error) -> &'static str {
-    if is_damage(error) { REPLACE_NODE } else { "check the disk's free space and errors, then restart the node" }
+    if is_damage(error) { REPLACE_NODE } else { CHECK_DISK }
+}
+
+const CHECK_DISK: &str = "check the disk's free space and errors, then restart the node";
+
+fn io_remedy(error: &io::Error) -> &'static str {
+    let is_disk_error = rustix::io::Errno::from_io_error(error) == Some(rustix::io::Errno::IO);
+    if is_disk_error { CHECK_DISK } else { "check the disk's free space and the directory's permissions" }
 }
