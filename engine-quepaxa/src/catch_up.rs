@@ -10,6 +10,9 @@
 //! missing then is fetched at once. Progress on another lane may have overtaken a leader's values. It starts a fetch only if
 //! the prefix then stands still for a while.
 //!
+//! **What.** The request lists the leader's values that this node holds, and the large values that it knows to be decided.
+//! Hedges use all links, so they can decide more than one link carries. A node that fetched them again would never catch up.
+//!
 //! **From whom.** The source is the peer with the shortest round trip among those that are ahead. A heartbeat goes with
 //! the first request. Its reply does not wait behind the pages, so a source whose reply is overdue is slow or dead, and
 //! is replaced.
@@ -23,9 +26,10 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use consensus_api::{Ballot, Lane, LogIndex, MonoTime, NodeId};
+use consensus_api::{Ballot, Lane, LogIndex, MonoTime, NodeId, WriteId};
 
 use crate::QuePaxaProtocol;
+use crate::log::without_leader;
 use crate::log_reads::{HELD_RANGES_MAX, pages_max};
 use crate::message::{Body, LearnRequest, Learned, Nonce, Page};
 use crate::proposer::DRIVEN_SLOTS_MAX;
@@ -156,11 +160,22 @@ impl QuePaxaProtocol {
             return;
         }
         self.catch_up.requests += 1;
-        let held = self.log.ballots().iter_from(from).filter(|range| range.ballot.node != NodeId::NONE);
+        let mut held = self.learner.large_runs(without_leader(self.log.epoch()));
+        held.extend(
+            self.log.ballots().iter_from(from).filter(|run| run.ballot.node != NodeId::NONE).take(HELD_RANGES_MAX),
+        );
+        held.sort_by_key(|run| run.first);
+        held.truncate(HELD_RANGES_MAX);
         let nonce = Nonce { boot: self.config.boot, number: self.catch_up.requests };
-        let request = LearnRequest { nonce, from, held: held.take(HELD_RANGES_MAX).collect() };
+        let request = LearnRequest { nonce, from, held };
         fetch.request = Some((request.clone(), self.now));
-        self.send(source, Body::LearnRequest(request));
+        self.send_learn_request(source, request);
+    }
+
+    /// A leader falls behind when its runs queue on full links, so its request must not wait behind them.
+    fn send_learn_request(&mut self, source: NodeId, request: LearnRequest) {
+        let lane = if self.leader.is_some() { Lane::Control } else { Lane::Replication };
+        self.send_on(lane, source, WriteId(0), Body::LearnRequest(request));
     }
 
     fn gap_to(&self, node: NodeId) -> u64 {
@@ -256,7 +271,7 @@ impl QuePaxaProtocol {
             && self.now.since(*at) >= self.config.timing.heartbeat_interval
         {
             let request = LearnRequest { from: self.log.decided_through().next(), ..request.clone() };
-            self.send(*source, Body::LearnRequest(request));
+            self.send_learn_request(*source, request);
         }
     }
 

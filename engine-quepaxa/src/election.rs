@@ -5,8 +5,7 @@
 //! leadership only to return to the fast path:
 //!
 //! - if it has no leader, and a majority of the voters has none either. So one bad link does not change the leader.
-//! - if it would be a [much better leader](crate::replacement).
-//! - on request.
+//! - on request, for example of a [slow leader](engine_core::REPLACE_SLOW_LEADER).
 
 use std::cmp::Reverse;
 
@@ -61,7 +60,6 @@ impl QuePaxaProtocol {
         }
         let is_leaderless = self.may_lead() && self.is_leaderless() && !self.is_catching_up();
         self.election.leaderless_since = is_leaderless.then(|| self.election.leaderless_since.unwrap_or(self.now));
-        self.check_replacement();
         let is_due = self.now >= self.election_deadline() || self.now < self.election.campaigns_until;
         if is_due && !self.is_campaigning() && self.may_lead() && self.can_propose() {
             self.election.slot = self.propose_in_free_slot(self.claim_of(self.config.node, self.config.boot));

@@ -13,13 +13,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use consensus_api::{
-    Data, DuplicateFilter, Entries, Limits, LogIndex, LogTime, MonoTime, NodeId, Payload, Rejection, RequestId, Serial,
+    Data, DuplicateFilter, Limits, LogIndex, LogTime, MonoTime, NodeId, Payload, Rejection, RequestId, Serial,
 };
 
 use crate::QuePaxaProtocol;
 use crate::log::OwnDecision;
 use crate::message::{Body, batches};
 use crate::proposal::Value;
+use crate::values::is_large;
 
 /// The undecided commands of this process, by number.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -32,20 +33,10 @@ pub(crate) struct Commands {
     unsent_from: u64,
     // The last slot that this node drives for a command. It is zero once that slot is decided.
     last_hedged: LogIndex,
-    pub(crate) hedges_won: Option<HedgesWon>,
     // The newest fence, which makes the earlier fences needless.
     fence: Option<RequestId>,
     // When the node was last isolated, while its proposer waits for the leader to decide a fence.
     pub(crate) fence_wait: Option<MonoTime>,
-}
-
-/// The times in a row at which hedging has decided commands of this node before the leader. Commands that are decided
-/// together count once, since one lost message delays them all.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct HedgesWon {
-    pub(crate) count: u32,
-    pub(crate) first_at: MonoTime,
-    pub(crate) last_at: MonoTime,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -116,7 +107,7 @@ impl Commands {
     /// Begins again with every command, because a new epoch has voided the earlier attempts.
     pub(crate) fn restart(&mut self) {
         self.list.iter_mut().flatten().for_each(|command| command.state = CommandState::Unsent);
-        (self.unsent_from, self.hedges_won) = (0, None);
+        self.unsent_from = 0;
     }
 
     /// Sends the commands that are not hedged again, because the leader may not have had them.
@@ -135,19 +126,6 @@ impl Commands {
             command.value.clone()
         };
         unsent.map(send).collect()
-    }
-
-    fn count_won_hedge(&mut self, now: MonoTime) {
-        let won = self.hedges_won.get_or_insert(HedgesWon { count: 1, first_at: now, last_at: now });
-        won.count = won.count.saturating_add(u32::from(now > won.last_at));
-        won.last_at = now;
-    }
-
-    fn is_undecided(&self, number: u64) -> bool {
-        number
-            .checked_sub(self.first_number)
-            .and_then(|place| self.list.get(place as usize))
-            .is_some_and(Option::is_some)
     }
 
     /// Returns when the first command that waits for the leader was sent.
@@ -224,7 +202,11 @@ impl QuePaxaProtocol {
     }
 
     /// Queues forwarded commands at the leader, or passes them on if they come from their origin.
-    pub(crate) fn on_forward(&mut self, from: NodeId, values: Vec<Value>) {
+    pub(crate) fn on_forward(&mut self, from: NodeId, mut values: Vec<Value>) {
+        // The origins will hedge. Their commands would only lengthen the queues behind which the leader's own commands wait.
+        if self.is_overtaken() {
+            values.retain(|value| !is_large(value.payload.size_bytes()));
+        }
         let origin = values.first().and_then(|value| value.payload.request_id()).map(|id| id.origin);
         match (self.followed(), &mut self.leader) {
             (_, Some(leader)) => {
@@ -279,18 +261,6 @@ impl QuePaxaProtocol {
         self.commands.list = list;
     }
 
-    /// Ends a series of won hedges if the leader proposes a command of this node that is still undecided. Such a leader
-    /// is not slow: with a very short delay, a hedge takes the next slot before any leader can.
-    pub(crate) fn observe_leader_run(&mut self, entries: &Entries) {
-        let is_in_time = |payload: &Payload| {
-            matches!(payload, Payload::Hedged { id, serial, .. }
-                if (id.origin, id.boot) == (self.config.node, self.config.boot) && self.commands.is_undecided(serial.number))
-        };
-        if self.commands.hedges_won.is_some() && entries.ranges().any(|(entry, _)| is_in_time(&entry.payload)) {
-            self.commands.hedges_won = None;
-        }
-    }
-
     /// Removes the commands that the prefix now includes, and retries the hedged commands that have lost their slots.
     pub(crate) fn complete_commands(&mut self) {
         let mut latency = None;
@@ -298,9 +268,6 @@ impl QuePaxaProtocol {
             let Some(command) = self.commands.remove(number) else { continue };
             if is_leaders {
                 latency = latency.max(Some(self.now.since(command.appended_at)));
-                self.commands.hedges_won = None;
-            } else if matches!(command.state, CommandState::Hedged(_)) {
-                self.commands.count_won_hedge(self.now);
             }
         }
         latency.into_iter().for_each(|latency| self.delay.observe_commit(latency));

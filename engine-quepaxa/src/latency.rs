@@ -3,7 +3,7 @@
 //! A reply to a heartbeat gives the round trip to a peer and the duration of that peer's syncs. From these the node
 //! computes its *step*: the time until a majority has stored a request of this node and has responded. A step is what
 //! the fast path would cost if this node led, so no slow leader can lengthen it while a majority is fast. The
-//! [hedging delay](crate::hedging_delay) and the [choice of a leader](crate::election) both follow from it.
+//! [hedging delay](crate::hedging_delay) follows from it.
 
 use std::cmp::Reverse;
 use std::time::Duration;

@@ -20,6 +20,7 @@ use crate::message::{Body, Page};
 use crate::proposal::{Proposal, Value, ValueId};
 use crate::proposer::DRIVEN_SLOTS_MAX;
 use crate::slot_runs::SlotRuns;
+use crate::values::is_large;
 
 /// What this node knows about slots above the decided prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -44,6 +45,16 @@ impl Learner {
     /// Returns the value of a slot that is decided above the prefix.
     pub(crate) fn value_at(&self, slot: LogIndex) -> Option<&Value> {
         self.decisions.get(&slot).map(|decision| &decision.value)
+    }
+
+    /// Returns the runs of decisions that are too large to be fetched again, each under `ballot`. A small run is cheaper than
+    /// the further page that skipping it would take.
+    pub(crate) fn large_runs(&self, ballot: Ballot) -> Vec<BallotRange> {
+        let sizes = Vec::from_iter(self.decisions.iter().map(|(slot, it)| (*slot, it.value.payload.size_bytes())));
+        let runs = sizes.chunk_by(|(slot, _), (next, _)| slot.next() == *next);
+        runs.filter(|run| run.iter().any(|(_, bytes)| is_large(*bytes)))
+            .map(|run| BallotRange { first: run[0].0, last: run[run.len() - 1].0, ballot })
+            .collect()
     }
 
     /// Forgets the decisions of an epoch that has ended below them.
@@ -161,8 +172,9 @@ impl QuePaxaProtocol {
                     }
                 }
             }
-            (_, Page::Held(run)) => drop(self.log.decide_run(run)),
-            (_, Page::Compacted) => {}
+            (_, Page::Held(run)) if run.ballot.node != NodeId::NONE => drop(self.log.decide_run(run)),
+            // Without a leader, a ballot names no value: this node's entry may hold a proposal that has lost.
+            (_, Page::Held(_) | Page::Compacted) => {}
         }
         true
     }

@@ -13,7 +13,7 @@
 //! | The leader's fast path | §4.2 | `propose_run`, `decide_open_slots` | `replication.rs` |
 //! | Any node drives a slot | §4.2 | `run_proposer`, `on_recorded` | `proposer.rs` |
 //! | Hedging instead of a timeout | §5 | `check_hedge_timer` | `hedging.rs` |
-//! | A faster node becomes the leader, by a simpler rule | §5 | `check_replacement` | `replacement.rs` |
+//! | A faster node becomes the leader, by the rule of all engines | §5 | `begin_transfer` | `transfer.rs` |
 //!
 //! What the paper does not have is in `extensions/`.
 //!
@@ -57,7 +57,6 @@
 //! hedging_delay.rs   how long a command waits for the leader
 //! latency.rs         round trips, and what this node could achieve without the leader
 //! election.rs        claiming the leadership, and epochs
-//! replacement.rs     replacing a leader that is alive
 //! catch_up.rs        fetching values from other nodes
 //! log_reads.rs       sending values to other nodes
 //! membership.rs      configurations
@@ -91,7 +90,6 @@ mod proposer;
 mod recorder;
 mod recovery;
 pub mod register;
-mod replacement;
 mod replication;
 mod role;
 pub mod slot_proposer;
@@ -124,11 +122,9 @@ use crate::log_reads::ServedRequest;
 use crate::membership::Changes;
 pub use crate::message::Message;
 use crate::message::{Body, LeaderScore};
-use crate::options::Options;
 use crate::proposal::Value;
 use crate::proposer::Proposer;
 use crate::recorder::{Origin, Recorder};
-use crate::replacement::Replacement;
 use crate::replication::Leader;
 use crate::role::Peer;
 use crate::values::Values;
@@ -140,7 +136,6 @@ pub type QuePaxa = ProtocolEngine<QuePaxaProtocol>;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct QuePaxaProtocol {
     config: EngineConfig,
-    options: Options,
     now: MonoTime,
     persisted: WriteId,
     // The latest epoch that is known to have begun. The log's epoch is earlier while this node lags.
@@ -158,7 +153,6 @@ pub struct QuePaxaProtocol {
     displaced: Displaced,
     delay: HedgingDelay,
     election: Election,
-    replacement: Replacement,
     // `None` while no majority responds to heartbeats.
     score: Option<LeaderScore>,
     disk: DiskActivity,
@@ -337,10 +331,7 @@ impl QuePaxaProtocol {
             self.on_leader_run(run);
         }
         match body {
-            Body::RecordRun(entries) => {
-                self.observe_leader_run(&entries);
-                self.on_record_run(from, progress.epoch, &entries);
-            }
+            Body::RecordRun(entries) => self.on_record_run(from, progress.epoch, &entries),
             Body::RunRecorded(response) => self.on_run_recorded(from, response),
             Body::Record(requests) => self.on_record(Origin { node: from, boot, epoch: progress.epoch }, &requests),
             Body::Recorded(recorded) => self.on_recorded(from, recorded),
@@ -406,7 +397,7 @@ impl QuePaxaProtocol {
     }
 
     fn send_on(&mut self, lane: Lane, to: NodeId, after: WriteId, mut body: Body) {
-        let omitted = self.omit_large_commands(to, lane, &mut body);
+        let (omitted, lane) = self.omit_large_commands(to, lane, &mut body);
         let message = Message { boot: self.config.boot, progress: self.log.progress(), body, omitted };
         self.output.messages.push(Outgoing { to, lane, after, message });
     }

@@ -3,6 +3,7 @@
 use consensus_api::{BallotRange, Entries, Limits, LogIndex, LogRead, LogReadId, NodeId, SharedEntry};
 
 use crate::QuePaxaProtocol;
+use crate::log::without_leader;
 use crate::message::{Body, LearnRequest, Learned, Page};
 
 /// The maximum number of held ranges that a request lists.
@@ -65,8 +66,11 @@ impl QuePaxaProtocol {
             self.request_snapshot(peer);
             return Some(Page::Compacted);
         };
-        if let Some(run) = held.iter().find(|run| (run.first..=run.last).contains(&first) && run.ballot == own.ballot) {
-            return Some(Page::Held(BallotRange { first, last: run.last.min(own.last).min(through), ..own }));
+        let is_held = |run: &&BallotRange| {
+            (run.first..=run.last).contains(&first) && [own.ballot, without_leader(own.ballot)].contains(&run.ballot)
+        };
+        if let Some(run) = held.iter().find(is_held) {
+            return Some(Page::Held(BallotRange { first, last: run.last.min(own.last).min(through), ..*run }));
         }
         // The page ends before the next slot that the peer may hold.
         let next_own = held.iter().any(|run| (run.first..=run.last).contains(&first)).then_some(own.last);

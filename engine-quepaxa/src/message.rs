@@ -213,7 +213,7 @@ pub struct NodeState {
     pub waits_for_disk: bool,
     /// How long the sender's writes take.
     pub sync_latency: Duration,
-    /// `None` if no majority responds to the sender.
+    /// `None` if no majority responds to the sender. Only followers of version 0.1 read it, to replace a slow leader.
     pub score: Option<LeaderScore>,
 }
 
@@ -233,7 +233,8 @@ pub struct LearnRequest {
     pub nonce: Nonce,
     /// The first wanted slot.
     pub from: LogIndex,
-    /// Slots in which the sender holds a leader's values. They need not be sent if they were decided.
+    /// Slots in which the sender holds a leader's values. They need not be sent if they were decided. A ballot without a leader
+    /// marks slots of that epoch whose decisions the sender knows.
     pub held: Vec<BallotRange>,
 }
 
@@ -251,7 +252,8 @@ pub struct Learned {
 pub enum Page {
     /// The values themselves. The list may be empty.
     Entries(Entries),
-    /// These slots have decided the values of the leader of this ballot, which the receiver holds.
+    /// These slots have decided the values of the leader of this ballot, which the receiver holds. If the ballot has
+    /// no leader, the source has only skipped the slots.
     Held(BallotRange),
     /// The source has trimmed the slots, and sends a snapshot.
     Compacted,

@@ -16,20 +16,7 @@ pub const HEDGING_DELAY_US: EngineOption = EngineOption {
 
 pub(crate) const ALL: &[EngineOption] = &[HEDGING_DELAY_US];
 
-/// The values of the options at this node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Options {
-    /// `None` if the delay adapts to the latency.
-    pub(crate) hedging_delay: Option<Duration>,
-    pub(crate) replace_slow_leader: bool,
-}
-
-impl Options {
-    pub(crate) fn of(options: &EngineOptions) -> Options {
-        let delay = Duration::from_micros(options.number(&HEDGING_DELAY_US));
-        Options {
-            hedging_delay: (!delay.is_zero()).then_some(delay),
-            replace_slow_leader: options.is_on(&REPLACE_SLOW_LEADER),
-        }
-    }
+/// Returns the fixed hedging delay, or `None` if the delay adapts to the latency.
+pub(crate) fn hedging_delay(options: &EngineOptions) -> Option<Duration> {
+    Some(Duration::from_micros(options.number(&HEDGING_DELAY_US))).filter(|delay| !delay.is_zero())
 }

@@ -20,7 +20,7 @@ use crate::catch_up::CatchUp;
 use crate::hedging_delay::HedgingDelay;
 use crate::log::Log;
 use crate::membership::Changes;
-use crate::options::Options;
+use crate::options;
 use crate::proposal::Value;
 use crate::register::StoredRegister;
 
@@ -31,7 +31,6 @@ impl QuePaxaProtocol {
         now: MonoTime,
     ) -> Result<QuePaxaProtocol, EngineError> {
         let log = recover_log(recovered, (config.node, config.boot)).map_err(|reason| EngineError::Log { reason })?;
-        let options = Options::of(&config.options);
         let mut protocol = QuePaxaProtocol {
             now,
             persisted: WriteId(0),
@@ -47,9 +46,8 @@ impl QuePaxaProtocol {
             large_commands: Default::default(),
             displaced: Default::default(),
             commands: Default::default(),
-            delay: HedgingDelay::new(options.hedging_delay, &config.timing),
+            delay: HedgingDelay::new(options::hedging_delay(&config.options), &config.timing),
             election: Default::default(),
-            replacement: Default::default(),
             score: None,
             disk: Default::default(),
             is_disk_stalled: false,
@@ -66,7 +64,6 @@ impl QuePaxaProtocol {
             last_log_read: Default::default(),
             snapshots_requested: BTreeMap::new(),
             output: Default::default(),
-            options,
             config,
         };
         protocol.output.connected_peers = Some(protocol.changes.connected());

@@ -312,6 +312,17 @@ impl QuePaxaProtocol {
         messages.into_iter().for_each(|(peer, entries)| self.send(peer, Body::RecordRun(entries)));
     }
 
+    /// Returns whether this node leads, but hedges decide its slots before its runs reach a majority.
+    pub(crate) fn is_overtaken(&self) -> bool {
+        let Some(leader) = &self.leader else { return false };
+        let oldest_run = |node| leader.recorders.get(&node)?.inflight.front();
+        !self
+            .log
+            .config()
+            .quorums()
+            .reached(|node| oldest_run(node).is_none_or(|run| !self.has_decided(node, run.first)))
+    }
+
     /// Counts a recorder's response.
     pub(crate) fn on_run_recorded(&mut self, from: NodeId, response: RunRecorded) {
         let (epoch, is_voter) = (self.log.epoch(), self.is_voter_with_store(from, response.store));

@@ -145,7 +145,6 @@ impl QuePaxaProtocol {
             return;
         }
         self.leader_expires_at = if state.leads { self.now + self.config.timing.election_timeout } else { self.now };
-        self.observe_leader_score(state.score.filter(|_| state.leads));
         // The leader drops commands that arrive before it has entered its epoch.
         if state.leads && std::mem::replace(&mut self.leader_heard_in, epoch) != epoch {
             self.commands.resend();

@@ -36,7 +36,7 @@ pub(crate) struct LargeCommands {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct LargeCommand {
     data: Data,
-    // The most urgent lane on which each peer was sent the bytes. A message on a more urgent lane could overtake them.
+    // The lane on which each peer was sent the bytes. A message on a more urgent lane could overtake them.
     sent_on: BTreeMap<NodeId, Lane>,
 }
 
@@ -74,21 +74,24 @@ impl LargeCommands {
 }
 
 impl QuePaxaProtocol {
-    /// Removes the bytes of the large commands that `to` was sent before. Returns the ids of these commands.
-    pub(crate) fn omit_large_commands(&mut self, to: NodeId, lane: Lane, body: &mut Body) -> Vec<RequestId> {
+    /// Removes the bytes of the large commands that `to` was sent before. Returns the ids of these commands, and the lane on
+    /// which the message follows their bytes. So a hedge reaches the leader behind the forwarded copy of its command.
+    pub(crate) fn omit_large_commands(&mut self, to: NodeId, lane: Lane, body: &mut Body) -> (Vec<RequestId>, Lane) {
+        let mut following = lane;
         let (mut omitted, bytes_max) = (Vec::new(), self.config.limits.uncommitted_bytes_max);
         // The other requests carry a value only because the recorder lacks it.
         let is_first_attempt = |request: &SlotRequest| request.step == Step::FIRST && !request.is_repeated;
         replace_commands(body, is_first_attempt, |id, data| {
             let command = is_large(data.len()).then(|| self.large_commands.keep(id, data, self.now, bytes_max))?;
-            if command.sent_on.get(&to).is_none_or(|sent_on| lane < *sent_on) {
+            let Some(sent_on) = command.sent_on.get(&to) else {
                 command.sent_on.insert(to, lane);
                 return None;
-            }
+            };
+            following = following.max(*sent_on);
             omitted.push(id);
             Some(Data::default())
         });
-        omitted
+        (omitted, following)
     }
 
     /// Keeps the large commands of a message, and restores the omitted ones.

@@ -1,9 +1,9 @@
 //! Hedged commands and reads.
 
-use consensus_api::{Entry, Input, LogIndex, NodeId, OptionValue, Payload, ReadMode, ReadReady, Rejection, Role};
+use consensus_api::{Entry, Input, LogIndex, OptionValue, Payload, ReadMode, ReadReady, Rejection, Role};
 use engine_quepaxa::QuePaxaProtocol;
 use engine_quepaxa::message::Body;
-use engine_quepaxa::options::{HEDGING_DELAY_US, REPLACE_SLOW_LEADER};
+use engine_quepaxa::options::HEDGING_DELAY_US;
 use testkit::node::members;
 
 use crate::common::*;
@@ -76,49 +76,6 @@ fn the_adaptive_delay_does_not_grow_with_a_slow_fetch() {
     node.sync();
     assert_eq!(node.commit(), 2);
     assert!(delay_ms(&mut node, 2) <= before);
-}
-
-/// Lets hedges of node 2 decide batches of commands at this interval. Returns who leads a while later.
-fn leader_after_won_hedges(batches: u64, commands: u64, interval_ms: u64) -> Option<NodeId> {
-    let mut cluster = three_voters_with(|config| {
-        config.options.set(&HEDGING_DELAY_US, OptionValue::Number(1000));
-        config.options.set(&REPLACE_SLOW_LEADER, OptionValue::Bool(true));
-    });
-    cluster.loses = Box::new(|_, _, message| matches!(message.body, Body::Forward(..)));
-    for batch in 0..batches {
-        (1..=commands).for_each(|number| cluster.node(2).propose(batch * commands + number));
-        cluster.run(interval_ms);
-    }
-    cluster.run(100);
-    assert_eq!(cluster.slots_of(request(2, batches * commands)).len(), 1);
-    cluster.node(3).status().leader
-}
-
-#[test]
-fn a_leader_is_replaced_only_if_hedges_keep_winning() {
-    assert_eq!(leader_after_won_hedges(10, 1, 5), Some(NodeId(2)));
-    assert_eq!(leader_after_won_hedges(10, 1, 1), Some(NodeId(1)), "one short pause");
-    assert_eq!(leader_after_won_hedges(2, 10, 50), Some(NodeId(1)), "two lost messages");
-}
-
-#[test]
-fn a_leader_that_loses_its_slots_only_to_early_hedges_is_not_replaced() {
-    let mut cluster = three_voters_with(|config| {
-        config.options.set(&HEDGING_DELAY_US, OptionValue::Number(1000));
-        config.options.set(&REPLACE_SLOW_LEADER, OptionValue::Bool(true));
-    });
-    for sequence in 1..=10 {
-        // The leader gets the command after the first of the hedge's three steps.
-        cluster.node(2).propose(sequence);
-        let forwards = cluster.node(2).sent_to(1);
-        cluster.node(2).tick(1);
-        cluster.round_trip();
-        forwards.into_iter().for_each(|forward| cluster.node(1).receive(2, forward));
-        cluster.run(5);
-        let [slot] = cluster.slots_of(request(2, sequence))[..] else { panic!("command {sequence}") };
-        assert_eq!(cluster.node(2).disk.entries[&LogIndex(slot)].ballot.node, NodeId::NONE, "the hedge has won");
-    }
-    assert_eq!(cluster.node(3).status().leader, Some(NodeId(1)));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use consensus_api::{
 };
 use engine_core::EngineMessage;
 use engine_quepaxa::message::{Body, Learned, Page, Progress, Recorded, RunRecorded, SlotRequest, SlotResponse};
-use engine_quepaxa::options::{HEDGING_DELAY_US, REPLACE_SLOW_LEADER};
+use engine_quepaxa::options::HEDGING_DELAY_US;
 use engine_quepaxa::proposal::{Priority, Proposal, Rank, Step, Value, ValueId};
 use engine_quepaxa::slot_runs::SlotRuns;
 use engine_quepaxa::{Message, QuePaxaProtocol};
@@ -25,11 +25,10 @@ pub(crate) const EPOCH: Ballot = Ballot { round: 2, node: NodeId(1) };
 /// The hedging delay, unless a test sets another.
 pub(crate) const DELAY_MS: u64 = 20;
 
-/// Starts the founders, and waits until node 1 leads. A slow leader is not replaced.
+/// Starts the founders, and waits until node 1 leads.
 pub(crate) fn cluster_of<P: Protocol>(founders: &Membership, tune: impl Fn(&mut EngineConfig)) -> Cluster<P> {
     let mut cluster = Cluster::new(founders.members.keys().map(|id| id.0), founders, |config| {
         config.options.set(&HEDGING_DELAY_US, OptionValue::Number(DELAY_MS * 1000));
-        config.options.set(&REPLACE_SLOW_LEADER, OptionValue::Bool(false));
         tune(config);
     });
     cluster.run(15);

@@ -8,10 +8,10 @@ mod common;
 mod epochs;
 mod eras;
 mod fairness;
+mod full_links;
 mod proposer;
 mod recorder;
 mod recovery;
-mod replacement;
 mod values;
 
 testkit::engine_conformance!(engine_quepaxa::QuePaxa, testkit::engine::Capabilities::ALL);

@@ -27,10 +27,6 @@ pub const POLL: Duration = Duration::from_millis(5);
 /// Flags for tests that wait for elections.
 pub const QUICK_ELECTIONS: [&str; 4] = ["--election-timeout-ms", "200", "--heartbeat-interval-ms", "40"];
 
-/// QuePaxa replaces a leader that stalls for two heartbeat intervals, whatever the election timeout. On a busy machine
-/// that would break the tests that rely on their leader, so clusters get this flag unless they have [`QUICK_ELECTIONS`].
-pub const KEEP_SLOW_LEADER: &str = "--engine-option=replace-slow-leader=false";
-
 /// Polls until `probe` returns a value.
 pub async fn wait_for<T>(what: &str, probe: impl AsyncFnMut() -> Option<T>) -> T {
     poll_every(POLL, what, probe).await
@@ -92,9 +88,7 @@ impl Cluster {
         let directory = TempDir::new().unwrap();
         let mut processes = LocalCluster::new(PROGRAM.as_ref(), engine, count, directory.path()).unwrap();
         processes.flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
-        if engine == "quepaxa" && !flags.windows(QUICK_ELECTIONS.len()).any(|part| part == QUICK_ELECTIONS) {
-            processes.flags.push(KEEP_SLOW_LEADER.to_owned());
-        }
+
         // The nodes run as an operator would start them.
         processes.exit_with_parent = false;
         Cluster { processes, engine, directory }

@@ -9,7 +9,7 @@ use kv_client::protocol::OptionValueReply;
 use linearizability::Outcome;
 use local_cluster::Api;
 
-use crate::harness::{Cluster, KEEP_SLOW_LEADER, QUICK_ELECTIONS, TIMEOUT};
+use crate::harness::{Cluster, QUICK_ELECTIONS, TIMEOUT};
 use crate::history_clients::{HistoryClients, check_history, count};
 use crate::linearizable::inject_fault;
 use crate::links::start_behind_relay;
@@ -53,9 +53,8 @@ async fn writes_and_reads_at_a_follower_continue_while_the_leader_is_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_whose_proposals_keep_winning_replaces_the_leader_before_the_election_timeout() {
+async fn a_killed_leader_is_replaced_before_the_election_timeout() {
     let mut cluster = with_late_elections();
-    cluster.flags.retain(|flag| flag != KEEP_SLOW_LEADER);
     cluster.start_all().await;
     let writers = Writers::start(&cluster);
     writers.progress(50).await;

@@ -136,21 +136,15 @@ fn a_chain_of_three_nodes_elects_a_stable_leader<P: MessageNames>() {
     }
 }
 
-/// Node 3 cannot hear the leader and campaigns constantly, but node 2 follows it. QuePaxa moves the leadership once, to
-/// node 2, which reaches everybody: node 3 must not get it.
+/// Node 3 cannot hear the leader and campaigns constantly, but node 2 follows it. The nodes do not measure their round
+/// trips here, so the leader does not hand over to node 2.
 fn a_leader_at_the_end_of_a_chain_is_not_deposed<P: MessageNames>() {
     for seed in 0..SEEDS {
         let mut sim = Sim::<P>::running_under_one(3, seed);
         sim.disconnect(ONE, THREE);
-        let leader = if P::LOG_NAMES_LEADER { TWO } else { ONE };
-        if leader == TWO {
-            let elections = sim.counts().elections;
-            sim.run(TIMEOUTS_TO_SETTLE);
-            assert_eq!(sim.counts().elections, elections + 1);
-        }
         sim.keeps_leader_for(TIMEOUTS_TO_WATCH);
         assert!(sim.received(TWO, THREE, P::PRE_VOTE_REPLY) > 10, "node 3 has hardly campaigned");
-        assert!(sim.leads(leader));
+        assert!(sim.leads(ONE));
         sim.commits_write(TWO);
     }
 }

@@ -82,17 +82,17 @@ impl SlowLinks {
 #[test]
 fn writes_do_not_wait_for_a_leader_whose_links_take_200_ms() {
     for replaces_leader in [false, true] {
-        let mut config = WorldConfig::default();
+        let mut config = WorldConfig { peer_version: consensus_api::PEER_VERSION, ..WorldConfig::default() };
         config.options.set(&REPLACE_SLOW_LEADER, OptionValue::Bool(replaces_leader));
         let (mut sim, mut links) = (warm(config), SlowLinks::default());
-        for _ in 0..30 {
+        for _ in 0..80 {
             let write = sim.append(TWO, "k", "x");
             links.run_for(&mut sim, SlowLinks::DELAY / 4);
             assert!(sim.acknowledged(write), "{write} waits for the leader");
         }
         assert_eq!(sim.world.leader() != Some(ONE), replaces_leader);
         sim.converges(&ALL);
-        assert_eq!(sim.value(ONE, "k"), Some("x".repeat(30)));
+        assert_eq!(sim.value(ONE, "k"), Some("x".repeat(80)));
     }
 }
 

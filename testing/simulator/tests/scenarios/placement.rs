@@ -10,6 +10,7 @@ use super::sim::{FIVE, FOUR, MessageNames, ONE, Sim, THREE, TWO, election_timeou
 
 scenarios! {
     all {
+        a_delay_that_follows_the_leadership_causes_few_transfers,
         leadership_moves_once_to_the_highest_priority,
         leadership_returns_to_the_preferred_node_after_an_operators_transfer,
         a_preferred_node_that_is_down_or_lags_receives_no_leadership,
@@ -165,13 +166,6 @@ fn spikes_of_the_leaders_disk_cause_no_transfer<P: MessageNames>() {
         }
         assert_eq!(new_leaders_under_load(&mut sim, 3), []);
     }
-}
-
-/// QuePaxa's followers also claim the leadership, by a rule with its own back-off.
-#[test]
-fn the_voters_share_one_back_off() {
-    a_delay_that_follows_the_leadership_causes_few_transfers::<engine_raft::Raft>();
-    a_delay_that_follows_the_leadership_causes_few_transfers::<engine_multipaxos::MultiPaxos>();
 }
 
 /// The queue of a full uplink is such a delay. The pauses last 8, 32, 128 and 512 election timeouts.
