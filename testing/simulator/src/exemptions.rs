@@ -42,8 +42,11 @@ exemptions! {
         "A node that reaches no working quorum, directly or through the leader, need not serve.",
         "Every decision and every linearizable read needs a quorum.";
     UntimelyLinks:
-        "No time limit applies while all links lose over 5 % of the packets, or delay them beyond an election timeout.",
-        "No protocol can bound its time without a bound on the delay of messages (Fischer, Lynch and Paterson 1985).";
+        "Raft and Multi-Paxos need not serve while a round trip and a sync can exceed the election timeout on all links.",
+        "Their elections assume that a broadcast takes much less than the election timeout (Raft thesis §3.9).";
+    MissedHeartbeats:
+        "The leader may keep changing while all links lose over 5 % of the packets, or delay them beyond an election timeout.",
+        "A timeout cannot tell a crashed leader from lost or late heartbeats (Chandra and Toueg 1996).";
     UnreachableLeader:
         "With Raft and Multi-Paxos, a node that is partitioned from a working leader serves only quorum reads.",
         "Only the leader proposes, and the voters keep a leader that they hear (Raft thesis §4.2.3).";

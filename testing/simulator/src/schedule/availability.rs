@@ -22,7 +22,7 @@ use crate::world::request_log::RequestKind;
 /// A node must serve a request within this many election timeouts and syncs, plus the time for the backlog. An election
 /// on slow disks takes several syncs, and may need several tries.
 const TIMEOUTS_MAX: u32 = 20;
-const SYNCS_MAX: u32 = 25;
+const SYNCS_MAX: u32 = 12;
 /// A node is far behind if it lacks committed entries of this size.
 const FAR_BEHIND_BYTES: usize = 3 << 20;
 /// For this many election timeouts after the loss of a leader, only nodes that are not far behind may campaign.

@@ -39,7 +39,7 @@ impl World {
         if !self.is_healthy(id) {
             return Err(Exemption::FaultyNode);
         }
-        if !self.are_links_timely() {
+        if self.needs_leader() && !self.are_links_timely() {
             return Err(Exemption::UntimelyLinks);
         }
         // A quorum read asks an election quorum, even under a leader that cannot be replaced.
@@ -59,8 +59,10 @@ impl World {
     /// Returns the reason if the leader may keep changing under the current faults.
     pub(crate) fn must_keep_leader(&self) -> Result<(), Exemption> {
         let links = self.network.faults();
-        if !self.are_links_timely() || links.spike_max() > self.config.timing.election_timeout {
-            return Err(Exemption::UntimelyLinks);
+        let may_miss_heartbeats =
+            links.loss_permille > LOSS_PERMILLE_MAX || links.spike_max() > self.config.timing.election_timeout;
+        if may_miss_heartbeats || !self.are_links_timely() {
+            return Err(Exemption::MissedHeartbeats);
         }
         let mut quorums = self.ids().into_iter().filter_map(|id| self.quorum_around(id, None));
         let quorum = quorums.next().ok_or(Exemption::NoQuorum)?;
@@ -125,8 +127,7 @@ impl World {
     fn are_links_timely(&self) -> bool {
         let links = self.network.faults();
         let round_trip_us = 2 * (links.delay.most_us + links.tail_mean_us) + self.config.sync.most_us;
-        links.loss_permille <= LOSS_PERMILLE_MAX
-            && Duration::from_micros(round_trip_us) <= self.config.timing.election_timeout
+        Duration::from_micros(round_trip_us) <= self.config.timing.election_timeout
     }
 
     fn is_linked_with_all(&self, id: NodeId, nodes: &Nodes) -> bool {
