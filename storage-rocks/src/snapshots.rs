@@ -205,7 +205,9 @@ impl RocksSnapshots {
         if applied.membership.is_none() {
             return Err(StorageError::NoMembers);
         }
-        if let Some(newest) = retained.list().into_iter().next().filter(|newest| newest.position == applied.position) {
+        if let Some(newest) = retained.list().into_iter().next().filter(|newest| newest.position == applied.position)
+            && self.has_all_writes(newest.id, &live)
+        {
             return Ok(newest);
         }
         let taking = retained.directory()?.join(TAKING);
@@ -214,6 +216,13 @@ impl RocksSnapshots {
         files::remove(&taking)?;
         let taken = self.create_checkpoint(&taking, &live).map_err(|error| live.note_damage(error));
         taken.and_then(|manifest| retained.keep(&taking, manifest)).inspect_err(|_| files::discard(&taking))
+    }
+
+    /// Returns whether the tables were not written after this snapshot. The index does not tell: a program's database is
+    /// copied to the tables on demand, without a further entry.
+    fn has_all_writes(&self, id: SnapshotId, live: &Generation) -> bool {
+        let kept = Generation::open_to_read(&self.retained.path_of(id), &live.names);
+        kept.is_ok_and(|kept| kept.db.latest_sequence_number() == live.db.latest_sequence_number())
     }
 
     /// Takes a snapshot of `live` in the directory `taking`.

@@ -180,3 +180,23 @@ async fn neither_a_snapshot_nor_a_restart_copies_the_database() {
         cluster.restart(1).await.unwrap();
     }
 }
+
+/// A peer gets its snapshot in the same way as a backup.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_has_the_database_although_a_snapshot_without_it_has_the_same_index() {
+    use quorate::{Builder, NodeId, RAFT, ReplicatedLog, Security};
+
+    let root = tempfile::tempdir().unwrap();
+    let [old, file, new] = ["old", "file", "new"].map(|name| root.path().join(name));
+    let builder = || Builder::new(NodeId(1), RAFT, Security::Insecure).peers([(NodeId(1), unique_address())]);
+    let node = builder().start(&old, OwnDatabase::new(Notes::open)).await.unwrap();
+    node.propose(notes::Command::Add("a".into())).await.unwrap();
+    node.replica().snapshot().await.unwrap();
+    node.backup(&file).await.unwrap();
+    node.shutdown().await.unwrap();
+
+    builder().restore(&file, &new).await.unwrap();
+    let node = builder().start(&new, OwnDatabase::new(Notes::open)).await.unwrap();
+    assert_eq!(node.read(|notes| notes.query("select text from notes")).await.unwrap().unwrap(), "a");
+    node.shutdown().await.unwrap();
+}
