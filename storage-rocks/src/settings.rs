@@ -24,8 +24,9 @@ pub const MEMORY_BYTES_DEFAULT: usize = 32 << 20;
 const BUFFERS: usize = 2;
 /// The maximum number of write buffers of each column family of the log. They hold no large entries, so they are small.
 const LOG_BUFFERS_MAX: i32 = 3;
-/// RocksDB begins a new file of the write-ahead log at this size. A trim frees only whole files of the archive.
-const LOG_WAL_BYTES_MAX: u64 = 16 << 20;
+/// RocksDB begins a new file of the write-ahead log at this size. A trim frees only whole files of the archive, and a
+/// start copies the current file.
+const LOG_WAL_BYTES_MAX: u64 = 8 << 20;
 const FILE_BYTES: u64 = 64 << 20;
 /// Values of at least this size are stored in separate value files, which compaction does not rewrite. Without them,
 /// compaction wrote three times as much as was put, in a workload that put 16 KiB values and deleted old values.
