@@ -9,6 +9,7 @@
 //! `open` takes all steps at once.
 
 mod backup;
+mod batch_channel;
 mod builder;
 mod database_folder;
 #[cfg(feature = "rocksdb")]

@@ -40,6 +40,7 @@ pub(crate) struct CommandBatch<'a> {
     pub(crate) commands: Vec<BatchedCommand<'a>>,
 }
 
+#[inline]
 fn put_bytes(to: &mut Vec<u8>, bytes: &[u8]) {
     // Anything longer exceeds the codec's limit on the entry.
     to.put_u32_le(bytes.len().try_into().unwrap_or(u32::MAX));
@@ -75,7 +76,8 @@ impl CommandBatch<'_> {
         }
         let (key_ttl_ms, mut commands) = (rest.try_get_u64_le().ok()?, Vec::new());
         while !rest.is_empty() {
-            let (version, key) = (rest.try_get_u32_le().ok()?, str::from_utf8(get_bytes(&mut rest)?).ok()?);
+            let (version, key) = (rest.try_get_u32_le().ok()?, get_bytes(&mut rest)?);
+            let key = if key.is_empty() { "" } else { str::from_utf8(key).ok()? };
             commands.push(BatchedCommand { version, key, encoded: get_bytes(&mut rest)? });
         }
         matches!(envelope.session, SessionId::Process(_)).then_some(CommandBatch { key_ttl_ms, commands })

@@ -5,7 +5,7 @@
 //!
 //! The first format is MessagePack, which has a single nil for `None`, `Some(None)` and `()`. The second has
 //! [its own tags](tag), and keeps every value of serde's data model. A type may still fail to read what it writes, for
-//! example an `untagged` enum whose variants overlap. So every value is decoded and compared before it is used.
+//! example an `untagged` enum whose variants overlap. So a value of a program's type is decoded and compared before it is used.
 
 mod decoder;
 mod encoder;
@@ -24,6 +24,7 @@ use super::format::Format;
 
 /// The decoders are recursive, and a command may come from anybody.
 const COMMAND_DEPTH_MAX: usize = 128;
+const FIRST_CAPACITY_BYTES: usize = 32;
 
 /// Returns the format of an encoded value.
 pub(crate) fn format_of(bytes: &[u8]) -> Format {
@@ -39,12 +40,23 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, BoxError> {
 
 /// Encodes a value in `format`, or in the second format if only that keeps the value.
 pub(crate) fn encode<T: Serialize + DeserializeOwned>(value: &T, format: Format) -> Result<Vec<u8>, BoxError> {
-    encode_within(value, format, tag::DEPTH_MAX)
+    let mut bytes = Vec::with_capacity(FIRST_CAPACITY_BYTES);
+    encode_into(value, format, &mut bytes).map(|()| bytes)
+}
+
+/// Works like [`encode`], and reuses the memory of `to`, whose content it replaces.
+pub(super) fn encode_into<T: Serialize + DeserializeOwned>(
+    value: &T,
+    format: Format,
+    to: &mut Vec<u8>,
+) -> Result<(), BoxError> {
+    encode_within(value, format, tag::DEPTH_MAX, to)
 }
 
 /// Works like [`encode`], with a lower limit on the depth.
 pub(crate) fn encode_command<T: Serialize + DeserializeOwned>(value: &T, format: Format) -> Result<Vec<u8>, BoxError> {
-    encode_within(value, format, COMMAND_DEPTH_MAX)
+    let mut bytes = Vec::with_capacity(FIRST_CAPACITY_BYTES);
+    encode_within(value, format, COMMAND_DEPTH_MAX, &mut bytes).map(|()| bytes)
 }
 
 /// Works like [`encode`]. But in the first format a record loses what it loses at a member of version 0.1.0, since later
@@ -62,16 +74,27 @@ fn encode_within<T: Serialize + DeserializeOwned>(
     value: &T,
     format: Format,
     depth_max: usize,
-) -> Result<Vec<u8>, BoxError> {
+    to: &mut Vec<u8>,
+) -> Result<(), BoxError> {
     if format == Format::First
         && let Ok((bytes, decoded)) = through_message_pack(value, depth_max)
         && exact_hash(&decoded)? == exact_hash(value)?
     {
-        return Ok(bytes);
+        *to = bytes;
+        return Ok(());
     }
-    let mut bytes = Vec::with_capacity(32);
-    encoder::write(value, &mut bytes, depth_max)?;
-    compare(exact_hash(value)?, decoder::read::<T>(&bytes[..]).map_err(Into::into)).map(|()| bytes)
+    to.clear();
+    encoder::write(value, &mut *to, depth_max)?;
+    if is_plain::<T>() {
+        return Ok(());
+    }
+    compare(exact_hash(value)?, decoder::read::<T>(&to[..]).map_err(Into::into))
+}
+
+/// Returns whether all values of a type are known to be decoded unchanged. The name of a program's type has a path.
+#[inline]
+fn is_plain<T>() -> bool {
+    matches!(std::any::type_name::<T>(), "()" | "bool" | "u32" | "u64" | "i32" | "i64" | "alloc::string::String")
 }
 
 fn through_message_pack<T: Serialize + DeserializeOwned>(

@@ -44,7 +44,7 @@ pub trait StateCopy: Send {
 }
 
 /// The result of encoding a reply, or the reason why the node must stop.
-pub(super) type Executed = Result<Result<Vec<u8>, BoxError>, MachineError>;
+pub(super) type Executed = Result<Result<(), BoxError>, MachineError>;
 
 /// Runs a program's state machine on encoded commands. All methods may block.
 pub trait Executor: Send {
@@ -54,8 +54,11 @@ pub trait Executor: Send {
     /// Decodes the command at this position of the next entry, and changes no state. Positions ascend from zero.
     fn prepare(&mut self, position: usize, command: &[u8]) -> Result<(), BoxError>;
 
-    /// Executes a prepared command of an entry in this format.
-    fn execute(&mut self, position: usize, context: Context, format: Format) -> Executed;
+    /// Executes a prepared command of an entry in this format, and replaces `reply` by its encoded reply.
+    fn execute(&mut self, position: usize, context: Context, format: Format, reply: &mut Vec<u8>) -> Executed;
+
+    /// Ends the commands of an entry, also after a failure. No other method is called between them and this call.
+    fn end_entry(&mut self) {}
 
     /// Replaces the state by the state in the tables, whose stream is `saved`.
     fn restore(&mut self, saved: &mut dyn Read) -> Result<(), BoxError>;

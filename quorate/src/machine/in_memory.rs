@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use super::encoding::RoundTrip;
 use super::executor::{Executed, Executor, MachineKind, Prepared, StateCopy};
 use super::format::Format;
+use super::reader::Writer;
 use super::{BoxError, Context, Machine, MachineError, Reader, Snapshot, encoding};
 
 /// A deterministic state machine whose whole state is in memory. Derive `Clone`, `Serialize` and `Deserialize` for it.
@@ -77,6 +78,7 @@ impl<M: InMemoryStateMachine> Machine for M {
             shape: machine.blocking_read(<M as Snapshot>::shape),
             machine,
             prepared: Prepared::new(),
+            writer: None,
         }))
     }
 
@@ -93,6 +95,8 @@ struct InMemory<M: InMemoryStateMachine> {
     machine: Reader<M>,
     shape: u64,
     prepared: Prepared<M::Command>,
+    /// The lock while the commands of an entry are executed. It costs more than a simple command.
+    writer: Option<Writer<M>>,
 }
 
 impl<M: InMemoryStateMachine> Executor for InMemory<M> {
@@ -104,10 +108,15 @@ impl<M: InMemoryStateMachine> Executor for InMemory<M> {
         self.prepared.decode(position, command)
     }
 
-    fn execute(&mut self, position: usize, context: Context, format: Format) -> Executed {
+    fn execute(&mut self, position: usize, context: Context, format: Format, to: &mut Vec<u8>) -> Executed {
         let command = self.prepared.take(position);
-        let reply = self.machine.blocking_change(|machine| Ok::<_, MachineError>(machine.apply(command, context)))?;
-        Ok(encoding::encode(&reply, format))
+        let writer = self.writer.get_or_insert_with(|| self.machine.blocking_write());
+        let reply = writer.change(|machine| Ok::<_, MachineError>(machine.apply(command, context)))?;
+        Ok(encoding::encode_into(&reply, format, to))
+    }
+
+    fn end_entry(&mut self) {
+        self.writer = None;
     }
 
     fn restore(&mut self, saved: &mut dyn Read) -> Result<(), BoxError> {

@@ -87,13 +87,13 @@ impl<M: OnDiskStateMachine> Executor for InTables<M> {
         self.prepared.decode(position, command)
     }
 
-    fn execute(&mut self, position: usize, context: Context, format: Format) -> Executed {
+    fn execute(&mut self, position: usize, context: Context, format: Format, to: &mut Vec<u8>) -> Executed {
         let command = self.prepared.take(position);
         self.changes.enter(context.version, format);
         let mut records = Records::new(self.tables.clone(), std::mem::take(&mut self.changes));
         let reply = self.machine.apply(command, context, &mut records)?;
         self.changes = records.into_changes()?;
-        Ok(encoding::encode(&reply, format))
+        Ok(encoding::encode_into(&reply, format, to))
     }
 
     fn take_changes(&mut self, batch: &mut TableBatch) {

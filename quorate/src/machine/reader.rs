@@ -5,7 +5,7 @@ use std::sync::Arc;
 use consensus_api::RequestError;
 // A slow command or a restore holds the lock for long. A reader must then yield, because it may share its thread with the
 // engine.
-use tokio::sync::{RwLock, RwLockReadGuard};
+use tokio::sync::{OwnedRwLockWriteGuard, RwLock, RwLockReadGuard};
 
 /// Reads a state machine while a replica applies commands to it. Clones read the same state machine.
 pub struct Reader<M>(Arc<RwLock<State<M>>>);
@@ -39,10 +39,24 @@ impl<M> Reader<M> {
 
     /// Changes the state machine from the applier's thread.
     pub(super) fn blocking_change<R, E>(&self, change: impl FnOnce(&mut M) -> Result<R, E>) -> Result<R, E> {
-        let mut state = self.0.try_write().unwrap_or_else(|_| self.0.blocking_write());
-        state.is_intact = false;
-        let result = change(&mut state.machine)?;
-        state.is_intact = true;
+        self.blocking_write().change(change)
+    }
+
+    /// Locks the state machine for several changes from the applier's thread.
+    pub(super) fn blocking_write(&self) -> Writer<M> {
+        let wait = |_| futures_executor::block_on(self.0.clone().write_owned());
+        Writer(self.0.clone().try_write_owned().unwrap_or_else(wait))
+    }
+}
+
+/// Keeps all readers waiting until it is dropped.
+pub(super) struct Writer<M>(OwnedRwLockWriteGuard<State<M>>);
+
+impl<M> Writer<M> {
+    pub(super) fn change<R, E>(&mut self, change: impl FnOnce(&mut M) -> Result<R, E>) -> Result<R, E> {
+        self.0.is_intact = false;
+        let result = change(&mut self.0.machine)?;
+        self.0.is_intact = true;
         Ok(result)
     }
 }

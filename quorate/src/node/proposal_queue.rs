@@ -7,8 +7,8 @@ use consensus_api::{ReplicatedLog, RequestError};
 use futures_util::StreamExt;
 use futures_util::stream::{self, FuturesUnordered};
 use replica::throttle::{DEADLINE_SPREAD_MAX, PROPOSAL_PERMITS, Throttle};
-use tokio::sync::mpsc::UnboundedReceiver;
 
+use super::batch_channel::Receiver;
 use super::handle::Shared;
 use super::proposer::{Queued, reply_of};
 use crate::machine::{CommandBatch, Format, Outcome};
@@ -18,13 +18,12 @@ const COMMANDS_MAX: usize = 1024;
 const BYTES_MAX: usize = 256 << 10;
 
 /// Proposes the queued commands until the node is dropped.
-pub(super) async fn run(shared: Weak<Shared>, queue: UnboundedReceiver<Queued>) {
+pub(super) async fn run(shared: Weak<Shared>, queue: Receiver<Queued>) {
     let (throttle, shared) = (&Throttle::new(PROPOSAL_PERMITS), &shared);
     let rounds = stream::unfold(queue, |mut queue| async move {
-        let mut waiting = vec![queue.recv().await?];
+        queue.wait().await?;
         let started = throttle.start().await;
-        queue.recv_many(&mut waiting, queue.len()).await;
-        Some(((started, shared.upgrade()?, waiting), queue))
+        Some(((started, shared.upgrade()?, queue.take()), queue))
     });
     let proposals = rounds.for_each_concurrent(None, |(started, shared, waiting): (_, Arc<Shared>, _)| async move {
         FuturesUnordered::from_iter(shared.pack(waiting).into_iter().map(|batch| shared.propose(batch))).count().await;
@@ -35,25 +34,22 @@ pub(super) async fn run(shared: Weak<Shared>, queue: UnboundedReceiver<Queued>) 
 
 impl Shared {
     /// Splits the commands whose callers still wait into batches. A command above a limit gets an entry of its own.
-    fn pack(&self, waiting: Vec<Queued>) -> Vec<Vec<Queued>> {
+    fn pack(&self, mut waiting: Vec<Queued>) -> Vec<Vec<Queued>> {
         let count_max = COMMANDS_MAX.min(self.replica.batch_commands_max());
         let bytes_max = BYTES_MAX.min(self.replica.batch_bytes_max()).min(self.settings.limits.command_bytes_max / 2);
-        let (mut batches, mut bytes) = (Vec::<Vec<Queued>>::new(), 0);
-        for queued in waiting.into_iter().filter(|queued| !queued.reply.is_closed()) {
-            let size = queued.command().size_bytes();
-            let is_close = |first: &Queued| {
-                first.deadline.max(queued.deadline) - first.deadline.min(queued.deadline) <= DEADLINE_SPREAD_MAX
+        waiting.retain(|queued| !queued.reply.is_closed());
+        let (mut rest, mut batches) = (waiting.into_iter(), Vec::new());
+        while let [first, others @ ..] = rest.as_slice() {
+            let (deadlines, mut bytes) = (
+                first.deadline - DEADLINE_SPREAD_MAX..=first.deadline + DEADLINE_SPREAD_MAX,
+                first.command().size_bytes(),
+            );
+            let fits = |queued: &&Queued| {
+                bytes += queued.command().size_bytes();
+                bytes <= bytes_max && deadlines.contains(&queued.deadline)
             };
-            bytes += size;
-            match batches.last_mut() {
-                Some(batch) if batch.len() < count_max && bytes <= bytes_max && is_close(&batch[0]) => {
-                    batch.push(queued)
-                }
-                _ => {
-                    batches.push(vec![queued]);
-                    bytes = size;
-                }
-            }
+            let count = 1 + others.iter().take(count_max.saturating_sub(1)).take_while(fits).count();
+            batches.push(rest.by_ref().take(count).collect());
         }
         batches
     }

@@ -12,8 +12,9 @@ use consensus_api::session::SessionNumbers;
 use consensus_api::{Data, Rejection, ReplicatedLog, RequestError, codec};
 use parking_lot::Mutex;
 use runtime::time::{Instant, timeout_at};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
+use super::batch_channel;
 use super::handle::{Node, RETRY_PAUSE, Shared, may_retry, time_until};
 use crate::machine::{
     AGE_MAX, BatchedCommand, Envelope, Format, KEYS_MAX, Machine, Outcome, Progress, SessionId, encoding,
@@ -27,13 +28,13 @@ pub(super) struct Proposer {
     session: u64,
     numbers: Mutex<SessionNumbers>,
     /// Its task empties it every few milliseconds, and admission bounds what follows.
-    queue: mpsc::UnboundedSender<Queued>,
+    queue: batch_channel::Sender<Queued>,
     pub(super) progress: Arc<Progress>,
 }
 
 impl Proposer {
-    pub(super) fn new(boot: u64, progress: Arc<Progress>) -> (Proposer, mpsc::UnboundedReceiver<Queued>) {
-        let (queue, receiver) = mpsc::unbounded_channel();
+    pub(super) fn new(boot: u64, progress: Arc<Progress>) -> (Proposer, batch_channel::Receiver<Queued>) {
+        let (queue, receiver) = batch_channel::new();
         (Proposer { session: boot, numbers: Mutex::new(SessionNumbers::starting_at(1)), queue, progress }, receiver)
     }
 }
@@ -139,13 +140,7 @@ impl<M> Node<M> {
         }
         let (reply, replied) = oneshot::channel();
         // If the task has ended, the reply is dropped.
-        let _ = shared.proposer.queue.send(Queued {
-            version,
-            key: key.unwrap_or_default().into(),
-            encoded,
-            deadline,
-            reply,
-        });
+        shared.proposer.queue.send(Queued { version, key: key.unwrap_or_default().into(), encoded, deadline, reply });
         replied.await.unwrap_or_else(|_| Err(RequestError::Stopped { reason: "its runtime has ended".into() }))
     }
 }

@@ -46,10 +46,12 @@ impl Adapter {
             (EntryAction::Execute(_), None) => Outcome::Invalid.encode(),
             (EntryAction::Execute(_), Some((envelope, batch))) => {
                 let execute = |it: &mut Adapter| match Format::unpack(envelope.version) {
-                    (Format::First, version) => it.execute(0, version, Format::First),
+                    (Format::First, version) => it.execute_alone(0, version, Format::First),
                     (Format::Second, _) => it.execute_batch(envelope, &batch).map(Some),
                 };
-                self.once(envelope, execute)?.encode()
+                let outcome = self.once(envelope, execute);
+                self.executor.end_entry();
+                outcome?.encode()
             }
         };
         self.on_log_time(before).map(|()| reply)
@@ -71,31 +73,51 @@ impl Adapter {
 
     fn execute_batch(&mut self, envelope: &Envelope, batch: &CommandBatch<'_>) -> Result<Vec<u8>, MachineError> {
         self.progress.version.store(Format::Second.pack(self.progress.version()), Ordering::Release);
-        let mut outcomes = Vec::new();
+        let (mut outcomes, mut buffer) = (Vec::new(), Vec::new());
         for (position, command) in batch.commands.iter().enumerate() {
             self.index_offset += u64::from(position > 0);
-            let execute = |it: &mut Adapter| it.execute(position, command.version, Format::Second);
             if command.key.is_empty() {
-                batch::put_executed(&mut outcomes, execute(self)?.as_deref());
+                batch::put_executed(
+                    &mut outcomes,
+                    self.execute(position, command.version, Format::Second, &mut buffer)?,
+                );
             } else {
                 let own = Envelope::with_key(command.key, batch.key_ttl_ms, envelope.created, 0, Data::default());
-                self.once(&own, execute)?.put(&mut outcomes);
+                self.once(&own, |it| it.execute_alone(position, command.version, Format::Second))?.put(&mut outcomes);
             }
         }
         Ok(outcomes)
     }
 
-    /// Executes a prepared command. Returns its reply, unless that cannot be encoded.
-    fn execute(&mut self, position: usize, required: u32, format: Format) -> Result<Option<Vec<u8>>, MachineError> {
+    /// Executes a prepared command whose reply is kept by itself.
+    fn execute_alone(
+        &mut self,
+        position: usize,
+        required: u32,
+        format: Format,
+    ) -> Result<Option<Vec<u8>>, MachineError> {
+        let mut reply = Vec::new();
+        Ok(self.execute(position, required, format, &mut reply)?.is_some().then_some(reply))
+    }
+
+    /// Executes a prepared command. Returns its reply in `buffer`, unless that cannot be encoded.
+    #[inline]
+    fn execute<'a>(
+        &mut self,
+        position: usize,
+        required: u32,
+        format: Format,
+        buffer: &'a mut Vec<u8>,
+    ) -> Result<Option<&'a [u8]>, MachineError> {
         let (index, version) = (self.applied.position.index, self.progress.version().max(required));
         let context = Context::new(LogIndex(index.0 + self.index_offset), self.applied.log_time, version);
-        let executed = catch_panic(|| self.executor.execute(position, context, format));
+        let executed = catch_panic(|| self.executor.execute(position, context, format, buffer));
         let reply = executed.map_err(|message| MachineError::Panicked { index, message })??;
         if version > self.progress.version() {
             self.progress.version.store(self.progress.format().pack(version), Ordering::Release);
         }
         self.state_hash.on_command(index);
         let reply = reply.inspect_err(|error| tracing::error!(index = index.0, %error, "reply not encoded"));
-        Ok(reply.ok().filter(|reply| reply.len() <= codec::VALUE_BYTES_MAX))
+        Ok((reply.is_ok() && buffer.len() <= codec::VALUE_BYTES_MAX).then_some(buffer))
     }
 }
