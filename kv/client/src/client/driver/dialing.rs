@@ -31,8 +31,10 @@ const SWITCH_BACKOFF: Backoff = Backoff { min: Duration::from_millis(250), max: 
 /// The head start of the other addresses over an endpoint that may be a load balancer. It grows while that endpoint leads
 /// back to the same node, because it may only be another name of a node that is nearer than the others.
 const BALANCER_BACKOFF: Backoff = Backoff { min: Duration::from_millis(50), max: Duration::from_secs(2) };
-/// The longest time for which a client without requests and watches postpones a new connection.
-const IDLE_DELAY_MAX_MS: u64 = 1000;
+/// A client without requests and watches postpones a new connection by at least the time that most elections take, and by a
+/// random part of the spread.
+const IDLE_DELAY_MIN_MS: u64 = 100;
+const IDLE_DELAY_SPREAD_MS: u64 = 4900;
 /// The maximum number of links that drain at a time.
 const DRAINING_MAX: usize = 4;
 
@@ -118,7 +120,7 @@ impl Driver {
     /// All clients learn of a crash or a new leader together. If the idle clients connected at once, their handshakes
     /// would delay the clients that have a request.
     pub(super) fn delay_idle_dial(&mut self, now: Instant) {
-        self.idle_due = now + Duration::from_millis(self.random.next_u64() % IDLE_DELAY_MAX_MS);
+        self.idle_due = now + Duration::from_millis(IDLE_DELAY_MIN_MS + self.random.next_u64() % IDLE_DELAY_SPREAD_MS);
     }
 
     fn reason(&self, now: Instant) -> Option<Reason> {
