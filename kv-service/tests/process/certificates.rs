@@ -1,5 +1,6 @@
 //! Certificates that expire, are renewed, or change their authority while the nodes run.
 
+use power_loss::{Disk, UnsyncedData, library_beside};
 use std::fs;
 use std::path::PathBuf;
 use std::time::SystemTime;
@@ -8,7 +9,7 @@ use kv_client::{Client, ClientTls, HttpClient, HttpError, TlsFiles, WriteOptions
 use kv_relay::{Change, LinkPattern};
 use transport_quic::{Authority, CertificateInfo, NodeTls};
 
-use crate::cli::{Ended, program, run};
+use crate::cli::{Ended, PROGRAM, program, run};
 use crate::harness::{Cluster, TIMEOUT, wait_for};
 use crate::links::{add_relay, change_links};
 
@@ -55,6 +56,25 @@ async fn assert_rejected(client: HttpClient, reasons: &[&str]) {
         matches!(&error, HttpError::Unreachable { tried } if reasons.iter().any(|reason| tried.contains(reason))),
         "{error}"
     );
+}
+
+#[test]
+fn new_certificates_survive_a_power_failure() {
+    let directory = tempfile::tempdir().unwrap();
+    let (disk, library) = (Disk::new(directory.path()).unwrap(), library_beside(PROGRAM.as_ref()).unwrap());
+    let certs = disk.root().join("certs");
+    run(program(directory.path())
+        .envs(disk.environment(&library))
+        .args(["cert", "cluster", "1=a.example", "--dir"])
+        .arg(&certs))
+    .ok();
+    let read = || {
+        ["ca/ca.key", "node-1/node.key", "node-1/node.pem", "admin/client.key"]
+            .map(|name| fs::read(certs.join(name)).expect(name))
+    };
+    let written = read();
+    disk.lose_power(UnsyncedData::Lost).unwrap();
+    assert_eq!(read(), written);
 }
 
 async fn the_authority_is_replaced_without_a_restart(engine: &'static str) {

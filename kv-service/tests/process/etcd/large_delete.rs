@@ -1,11 +1,12 @@
-//! A range delete of 600,000 keys, with watches, on nodes whose memory the kernel limits.
+//! Commands whose work grows with the state, such as a range delete of 600,000 keys, on nodes whose memory the kernel limits.
 
 use std::fs;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use etcd_proto::kv_client::KvClient;
 use etcd_proto::request_op::Request;
-use etcd_proto::{RequestOp, TxnRequest};
+use etcd_proto::{PutRequest, RequestOp, TxnRequest};
 use futures_util::{StreamExt, stream};
 use local_cluster::etcd::put_request;
 use serde_json::json;
@@ -48,23 +49,26 @@ fn key(number: u64) -> String {
     format!("a/{number:098}")
 }
 
-async fn fill(cluster: &Cluster) {
+fn put(request: PutRequest) -> RequestOp {
+    RequestOp { request: Some(Request::RequestPut(request)) }
+}
+
+async fn fill(cluster: &Cluster, keys: u64, lease: i64) {
     let client = cluster.etcd(1).grpc(KvClient::with_origin);
     // The factor has no common divisor with the number of keys, so it scatters them.
-    let put =
-        |number| RequestOp { request: Some(Request::RequestPut(put_request(&key(number * 370_811 % KEYS), "v"))) };
+    let put = |number| put(PutRequest { lease, ..put_request(&key(number * 370_811 % KEYS), "v") });
     let write = async |txn: u64| {
         let success = (txn * KEYS_PER_TXN..(txn + 1) * KEYS_PER_TXN).map(put).collect();
         client.clone().txn(TxnRequest { success, ..Default::default() }).await.unwrap();
     };
-    stream::iter(0..KEYS / KEYS_PER_TXN).for_each_concurrent(4, &write).await;
+    stream::iter(0..keys / KEYS_PER_TXN).for_each_concurrent(4, &write).await;
 }
 
 async fn a_large_range_delete_stays_within_the_memory_limit(engine: &'static str) {
     let mut groups = Vec::new();
     let mut cluster = Cluster::start_with_etcd(engine, 3, &[PATIENT, LIMITS].concat()).await;
     groups.extend(cluster.pids().map(|(_, pid)| Cgroup::around(pid)));
-    fill(&cluster).await;
+    fill(&cluster, KEYS, 0).await;
     cluster.assert_same_tables().await;
     let before = [1, 2, 3].map(|id| (id, cluster.resident_bytes(id)));
 
@@ -97,8 +101,53 @@ async fn a_large_range_delete_stays_within_the_memory_limit(engine: &'static str
     assert_eq!(cluster.etcd(3).get(&key(0)).await.unwrap(), None);
 }
 
+/// Starts one node in a cgroup. The cgroup comes first, so that it is dropped after the node.
+async fn limited_node(engine: &'static str) -> (Cgroup, Cluster) {
+    let cluster = Cluster::start_with_etcd(engine, 1, &[PATIENT, LIMITS].concat()).await;
+    (Cgroup::around(cluster.pid(1)), cluster)
+}
+
+/// The index and the other memory have 384 MiB together.
+async fn assert_peak_is_within_the_limits(cluster: &Cluster) {
+    cluster.assert_same_tables().await;
+    let peak_mb = memory_bytes(cluster.pid(1), "VmHWM:") >> 20;
+    println!("the peak is {peak_mb} MiB");
+    assert!(peak_mb < 384);
+}
+
+async fn the_end_of_the_largest_lease_stays_within_the_memory_limit(engine: &'static str) {
+    let (_group, cluster) = limited_node(engine).await;
+    cluster.etcd(1).call("/v3/lease/grant", &json!({ "ID": 7, "TTL": 3600 }));
+    fill(&cluster, 1 << 17, 7).await;
+    cluster.etcd(1).call("/v3/lease/revoke", &json!({ "ID": 7 }));
+    assert_eq!(cluster.etcd(1).get(&key(0)).await.unwrap(), None);
+    assert_peak_is_within_the_limits(&cluster).await;
+}
+
+async fn puts_that_copy_large_values_stay_within_the_memory_limit(engine: &'static str) {
+    let (_group, cluster) = limited_node(engine).await;
+    let (mut client, value) = (cluster.etcd(1).grpc(KvClient::with_origin), "v".repeat(1_000_000));
+    for number in 0..202 {
+        client.put(put_request(&key(number), &value)).await.unwrap();
+    }
+    let copy = |number| put(PutRequest { ignore_value: true, ..put_request(&key(number), "") });
+    let txn = |success| TxnRequest { success, ..Default::default() };
+    let nested =
+        |numbers: Range<u64>| RequestOp { request: Some(Request::RequestTxn(txn(numbers.map(copy).collect()))) };
+    for (count, is_accepted) in [(201, true), (202, false), (201, true)] {
+        let outcome = client.txn(txn(vec![nested(0..100), nested(100..count)])).await;
+        assert_eq!(outcome.is_ok(), is_accepted, "{count} values: {:?}", outcome.err());
+    }
+    assert_peak_is_within_the_limits(&cluster).await;
+}
+
 mod long {
     use super::*;
 
-    with_prerequisites!(needs_cgroups, each_engine: [a_large_range_delete_stays_within_the_memory_limit]);
+    with_prerequisites!(
+        needs_cgroups,
+        each_engine: [a_large_range_delete_stays_within_the_memory_limit],
+        raft: [the_end_of_the_largest_lease_stays_within_the_memory_limit],
+        paxos: [puts_that_copy_large_values_stay_within_the_memory_limit]
+    );
 }

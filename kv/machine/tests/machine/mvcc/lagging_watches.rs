@@ -78,3 +78,14 @@ fn lagging_watches_end_at_the_revisions_that_a_restore_skips() {
     fill(&mut kv, 1000);
     assert_watches_are_complete(&kv);
 }
+
+/// Watches take turns by pages. If a page passed more keys than the node keeps sorted, each watch would read them again.
+#[test]
+fn a_page_passes_few_enough_long_keys_for_the_next_watch_to_find_them_in_memory() {
+    let mut kv = TestKv::with_memory((0, 0));
+    for first in (0..12_000).step_by(100) {
+        write(&mut kv, txn((first..first + 100).map(|number| put(&format!("{number:01000}"), "v"))));
+    }
+    let (_, pages) = events(&kv, &KeyRange::key("absent"), 2, 1000);
+    assert!(pages >= 3, "12 MB of keys take {pages} pages, and a node keeps 8 MiB");
+}
