@@ -110,6 +110,7 @@ Scheduled checks (.ci/scheduled runs them all):
   make test-kubernetes   run Kubernetes' control plane on each engine [ENGINE=name] [STEPS=names]
   make test-pods         test the Helm chart and Compose; needs root [ENGINE=name] [STEPS=names] [KV_SERVICE=path]
   make test-upgrade      roll this build into a cluster of the latest release, and back [PREVIOUS=git-ref]
+  make test-embedding    build and test the SQLite example outside the repository, as the guide says
   make semver            compare the library's API with that of the latest release [PREVIOUS=git-ref]
   make advisories        list known vulnerabilities of dependencies
 
@@ -198,9 +199,12 @@ test-features: deps
 		$(CARGO) test --package quorate --no-default-features --features "$$features" --doc || exit; \
 	done
 
-.PHONY: test-variation
+.PHONY: test-variation test-embedding
 test-variation: deps
 	scripts/test-variation
+
+test-embedding: deps
+	scripts/test-embedding
 
 # CONTRIBUTING.md has the steps of a release.
 .PHONY: dist-program dist test-dist record-release
