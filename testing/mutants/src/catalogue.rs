@@ -20,6 +20,9 @@ pub(crate) struct Mutant {
     /// The engines whose client history is not linearizable within the seeds of a search.
     #[serde(default)]
     pub(crate) seen_by_clients: Vec<Engine>,
+    /// The profile of that search, for the engines in which the other profiles hardly ever show the bug to clients.
+    #[serde(default)]
+    pub(crate) clients_profile: BTreeMap<Engine, String>,
     pub(crate) edits: Vec<Edit>,
 }
 

@@ -180,7 +180,10 @@ impl Programs {
         };
         simulator.args([mode, "--engine", engine]);
         simulator.arg(format!("--seeds={}..{}", seeds.start(), seeds.end() + 1));
-        simulator.args((search.by == By::Clients).then_some("--clients-alone"));
+        if search.by == By::Clients {
+            let profile = search.mutant.clients_profile.get(&search.engine);
+            simulator.arg("--clients-alone").args(profile.map(|name| format!("--profile={name}")));
+        }
         simulator.args((search.by == By::ServiceSeeds).then_some("--profile=service"));
         Ok(simulator)
     }
