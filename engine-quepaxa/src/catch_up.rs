@@ -29,7 +29,6 @@ use std::time::Duration;
 use consensus_api::{Ballot, Lane, LogIndex, MonoTime, NodeId, WriteId};
 
 use crate::QuePaxaProtocol;
-use crate::log::without_leader;
 use crate::log_reads::{HELD_RANGES_MAX, pages_max};
 use crate::message::{Body, LearnRequest, Learned, Nonce, Page};
 use crate::proposer::DRIVEN_SLOTS_MAX;
@@ -160,7 +159,7 @@ impl QuePaxaProtocol {
             return;
         }
         self.catch_up.requests += 1;
-        let mut held = self.learner.large_runs(without_leader(self.log.epoch()));
+        let mut held = self.learner.large_runs();
         held.extend(
             self.log.ballots().iter_from(from).filter(|run| run.ballot.node != NodeId::NONE).take(HELD_RANGES_MAX),
         );

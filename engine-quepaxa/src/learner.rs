@@ -16,7 +16,7 @@ use consensus_api::{Ballot, BallotRange, Limits, LogIndex, NodeId, Rollback, Wri
 
 use crate::QuePaxaProtocol;
 use crate::log::Decision;
-use crate::message::{Body, Page};
+use crate::message::{Body, LearnRequest, Page};
 use crate::proposal::{Proposal, Value, ValueId};
 use crate::proposer::DRIVEN_SLOTS_MAX;
 use crate::slot_runs::SlotRuns;
@@ -47,13 +47,13 @@ impl Learner {
         self.decisions.get(&slot).map(|decision| &decision.value)
     }
 
-    /// Returns the runs of decisions that are too large to be fetched again, each under `ballot`. A small run is cheaper than
+    /// Returns the runs of decisions that are too large to be fetched again. A small run is cheaper than
     /// the further page that skipping it would take.
-    pub(crate) fn large_runs(&self, ballot: Ballot) -> Vec<BallotRange> {
+    pub(crate) fn large_runs(&self) -> Vec<BallotRange> {
         let sizes = Vec::from_iter(self.decisions.iter().map(|(slot, it)| (*slot, it.value.payload.size_bytes())));
         let runs = sizes.chunk_by(|(slot, _), (next, _)| slot.next() == *next);
         runs.filter(|run| run.iter().any(|(_, bytes)| is_large(*bytes)))
-            .map(|run| BallotRange { first: run[0].0, last: run[run.len() - 1].0, ballot })
+            .map(|run| BallotRange { first: run[0].0, last: run[run.len() - 1].0, ballot: LearnRequest::KNOWN })
             .collect()
     }
 
@@ -172,9 +172,8 @@ impl QuePaxaProtocol {
                     }
                 }
             }
-            (_, Page::Held(run)) if run.ballot.node != NodeId::NONE => drop(self.log.decide_run(run)),
-            // Without a leader, a ballot names no value: this node's entry may hold a proposal that has lost.
-            (_, Page::Held(_) | Page::Compacted) => {}
+            (_, Page::Held(run)) => drop(self.log.decide_run(run)),
+            (_, Page::Compacted) => {}
         }
         true
     }

@@ -3,7 +3,6 @@
 use consensus_api::{BallotRange, Entries, Limits, LogIndex, LogRead, LogReadId, NodeId, SharedEntry};
 
 use crate::QuePaxaProtocol;
-use crate::log::without_leader;
 use crate::message::{Body, LearnRequest, Learned, Page};
 
 /// The maximum number of held ranges that a request lists.
@@ -67,7 +66,7 @@ impl QuePaxaProtocol {
             return Some(Page::Compacted);
         };
         let is_held = |run: &&BallotRange| {
-            (run.first..=run.last).contains(&first) && [own.ballot, without_leader(own.ballot)].contains(&run.ballot)
+            (run.first..=run.last).contains(&first) && [own.ballot, LearnRequest::KNOWN].contains(&run.ballot)
         };
         if let Some(run) = held.iter().find(is_held) {
             return Some(Page::Held(BallotRange { first, last: run.last.min(own.last).min(through), ..*run }));

@@ -233,9 +233,15 @@ pub struct LearnRequest {
     pub nonce: Nonce,
     /// The first wanted slot.
     pub from: LogIndex,
-    /// Slots in which the sender holds a leader's values. They need not be sent if they were decided. A ballot without a leader
-    /// marks slots of that epoch whose decisions the sender knows.
+    /// Slots in which the sender holds a leader's values. They need not be sent if they were decided. Nor need the
+    /// ranges with the ballot [`KNOWN`](Self::KNOWN).
     pub held: Vec<BallotRange>,
+}
+
+impl LearnRequest {
+    /// Marks slots whose decisions the sender knows. No register has this ballot, because epochs count from 1. So the page
+    /// that skips these slots decides nothing, even if it reaches a later process of version 0.1.
+    pub const KNOWN: Ballot = Ballot::ZERO;
 }
 
 /// A page of decided values.
@@ -252,8 +258,8 @@ pub struct Learned {
 pub enum Page {
     /// The values themselves. The list may be empty.
     Entries(Entries),
-    /// These slots have decided the values of the leader of this ballot, which the receiver holds. If the ballot has
-    /// no leader, the source has only skipped the slots.
+    /// These slots have decided the values of the leader of this ballot, which the receiver holds. With the ballot
+    /// [`LearnRequest::KNOWN`], the source has only skipped the slots.
     Held(BallotRange),
     /// The source has trimmed the slots, and sends a snapshot.
     Compacted,

@@ -152,7 +152,8 @@ class Terms:
                 match variant(body["page"]):
                     case "Entries", entries:
                         return [Record(type=kind, slot=it["index"], value=self.value(it)) for it in entries_of(entries)]
-                    case "Held", run:
+                    # A page that only skips known decisions has the round 0, and reports nothing.
+                    case "Held", run if run["ballot"]["round"] > 0:
                         return [leader_run(run["ballot"]["round"], slot) for slot in slots_of(run)]
         return []
 

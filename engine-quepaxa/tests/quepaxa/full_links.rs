@@ -4,7 +4,7 @@ use consensus_api::{BallotRange, Data, Input, Lane, LogIndex, Payload, Serial};
 use engine_core::EngineMessage;
 use engine_quepaxa::message::{Body, LearnRequest, Learned, Message, NodeState, Page, Progress};
 use engine_quepaxa::proposal::{Proposal, Value};
-use testkit::node::{ballot, request};
+use testkit::node::request;
 
 use crate::common::*;
 
@@ -29,7 +29,7 @@ fn heartbeat() -> Body {
 }
 
 fn known_decision(slot: u64) -> BallotRange {
-    BallotRange { first: LogIndex(slot), last: LogIndex(slot), ballot: ballot(2, 0) }
+    BallotRange { first: LogIndex(slot), last: LogIndex(slot), ballot: LearnRequest::KNOWN }
 }
 
 /// Returns the first message of a kind that waits to be sent to a peer, with its lane.
