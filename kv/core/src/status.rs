@@ -21,7 +21,7 @@ pub struct Status {
     space: Arc<SpaceMonitor>,
     certificates: Certificates,
     probes: Probes,
-    /// Whether the node has joined in order to vote.
+    /// Whether the node has joined in order to vote, and no check of its readiness has seen its vote yet.
     pub(crate) wants_vote: AtomicBool,
     quorum_reads: Arc<SharedBarrier>,
 }

@@ -44,7 +44,7 @@ impl Status {
             true => self.probes.share(&backend.log).await,
         };
         // Otherwise Kubernetes could stop the next pod while the cluster has one voter fewer.
-        if outcome.is_ok() && self.wants_vote.load(Ordering::Relaxed) && !self.has_voted() {
+        if outcome.is_ok() && self.awaits_vote() {
             return Err(Error::Unavailable("this node has joined, but does not vote yet; retry later".to_owned()));
         }
         outcome.map_err(|failure| match (stall(self.replica().stalls, STALL_MIN), failure) {
@@ -58,9 +58,15 @@ impl Status {
         })
     }
 
-    fn has_voted(&self) -> bool {
-        let (members, node) = (self.backend.applied_members(), self.backend.node());
-        members.latest.is_voter(node) || members.voted.contains_key(&node)
+    /// Returns whether the node has joined in order to vote, and its promotion is not in effect yet. An applied
+    /// promotion does not suffice: in Multi-Paxos, it takes effect only after a window of further slots.
+    fn awaits_vote(&self) -> bool {
+        let (applied, node) = (self.backend.applied_members(), self.backend.node());
+        let has_voted = match applied.latest.is_voter(node) {
+            true => self.replica().engine.membership.voters.contains(&node),
+            false => applied.voted.contains_key(&node),
+        };
+        self.wants_vote.fetch_and(!has_voted, Ordering::Relaxed) && !has_voted
     }
 }
 
