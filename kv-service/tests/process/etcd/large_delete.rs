@@ -3,11 +3,14 @@
 use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use etcd_proto::kv_client::KvClient;
 use etcd_proto::request_op::Request;
 use etcd_proto::{PutRequest, RequestOp, TxnRequest};
 use futures_util::{StreamExt, stream};
+use kv_api::{ImportRequest, ImportStep, Item, Operation, ScanItem, Txn};
+use kv_client::http::HttpClient;
 use local_cluster::etcd::put_request;
 use serde_json::json;
 
@@ -64,6 +67,13 @@ async fn fill(cluster: &Cluster, keys: u64, lease: i64) {
     stream::iter(0..keys / KEYS_PER_TXN).for_each_concurrent(4, &write).await;
 }
 
+/// Compares the peak of a node's memory with its earlier size.
+fn assert_growth_is_below(cluster: &Cluster, id: u64, before_bytes: u64, bound_mb: u64) {
+    let additional_mb = memory_bytes(cluster.pid(id), "VmHWM:").saturating_sub(before_bytes) >> 20;
+    println!("node {id}: {} MiB before, {additional_mb} MiB more", before_bytes >> 20);
+    assert!(additional_mb < bound_mb, "node {id} has needed {additional_mb} MiB more");
+}
+
 async fn a_large_range_delete_stays_within_the_memory_limit(engine: &'static str) {
     let mut groups = Vec::new();
     let mut cluster = Cluster::start_with_etcd(engine, 3, &[PATIENT, LIMITS].concat()).await;
@@ -88,9 +98,7 @@ async fn a_large_range_delete_stays_within_the_memory_limit(engine: &'static str
     }
     cluster.assert_same_tables().await;
     for (id, before) in before {
-        let additional_mb = (memory_bytes(cluster.pid(id), "VmHWM:") - before) >> 20;
-        println!("node {id}: {} MiB before, {additional_mb} MiB more", before >> 20);
-        assert!(additional_mb < 128, "node {id} has needed {additional_mb} MiB more");
+        assert_growth_is_below(&cluster, id, before, 128);
     }
 
     cluster.kill_all();
@@ -130,6 +138,7 @@ async fn puts_that_copy_large_values_stay_within_the_memory_limit(engine: &'stat
     for number in 0..202 {
         client.put(put_request(&key(number), &value)).await.unwrap();
     }
+    let before = cluster.resident_bytes(1);
     let copy = |number| put(PutRequest { ignore_value: true, ..put_request(&key(number), "") });
     let txn = |success| TxnRequest { success, ..Default::default() };
     let nested =
@@ -138,6 +147,35 @@ async fn puts_that_copy_large_values_stay_within_the_memory_limit(engine: &'stat
         let outcome = client.txn(txn(vec![nested(0..100), nested(100..count)])).await;
         assert_eq!(outcome.is_ok(), is_accepted, "{count} values: {:?}", outcome.err());
     }
+    let append = |number| Operation::Append { key: key(number).into_bytes().into(), suffix: "end".into() };
+    let appends = Txn { then: (0..128).map(append).collect(), ..Txn::default() };
+    cluster.client(&[1]).await.txn(appends).await.unwrap();
+    assert!(
+        cluster.etcd(1).get(&key(127)).await.unwrap().is_some_and(|found| found.value == (value + "end").as_bytes())
+    );
+    assert_peak_is_within_the_limits(&cluster).await;
+    assert_growth_is_below(&cluster, 1, before, 64);
+}
+
+async fn an_import_and_its_cancellation_stay_within_the_memory_limit(engine: &'static str) {
+    const STEP_KEYS: u64 = 4000;
+    let (_group, cluster) = limited_node(engine).await;
+    let client = HttpClient::new([cluster.http(1)]).unwrap();
+    let run = async |step| client.import(&ImportRequest { id: 1, step }, Duration::from_secs(60)).await.unwrap();
+    let item = Item { value: "v".into(), version: 1, create_revision: 2, mod_revision: 2, session: None };
+    let item = |number| ScanItem { key: key(number).into_bytes().into(), item: item.clone() };
+    let add_all = async || {
+        run(ImportStep::Begin).await;
+        for offset in (0..KEYS).step_by(STEP_KEYS as usize) {
+            run(ImportStep::Add { offset, items: (offset..offset + STEP_KEYS).map(item).collect() }).await;
+        }
+    };
+    add_all().await;
+    let before = cluster.resident_bytes(1);
+    run(ImportStep::Cancel).await;
+    assert_growth_is_below(&cluster, 1, before, 64);
+    add_all().await;
+    assert_eq!(run(ImportStep::Finish { keys: KEYS, revision: 2, leases: Vec::new() }).await.revision, Some(2));
     assert_peak_is_within_the_limits(&cluster).await;
 }
 
@@ -148,6 +186,7 @@ mod long {
         needs_cgroups,
         each_engine: [a_large_range_delete_stays_within_the_memory_limit],
         raft: [the_end_of_the_largest_lease_stays_within_the_memory_limit],
-        paxos: [puts_that_copy_large_values_stay_within_the_memory_limit]
+        paxos: [puts_that_copy_large_values_stay_within_the_memory_limit],
+        quepaxa: [an_import_and_its_cancellation_stay_within_the_memory_limit]
     );
 }

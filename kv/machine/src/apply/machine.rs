@@ -21,7 +21,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::TableBatch;
 use consensus_api::{
     AppliedMembership, AppliedState, Ballot, DigestTask, DuplicateFilter, EntryAction, LogId, LogIndex, Membership,
     Payload, Record, SharedEntry, StateMachine, StoreError, TableRead, TableWriter, Tables, WriteTask,
@@ -36,7 +35,7 @@ use crate::error::KvError;
 use crate::reader::KvReader;
 use crate::restore::restored_revision;
 use crate::sessions::{Sessions, session_store};
-use crate::state::history::flush;
+use crate::state::history::leftovers::Leftovers;
 use crate::state::history::purge::Purge;
 use crate::state::history::retention::HistoryRetention;
 use crate::state::store::{Store, read_progress};
@@ -77,8 +76,8 @@ pub struct KvMachine {
     has_unwritten_auth: bool,
     /// The record of the last import, as the tables have it.
     import: Option<ImportRecord>,
-    /// What the next write must delete first; see [`flush::leftovers`].
-    leftovers: TableBatch,
+    /// What the next write must delete first.
+    leftovers: Option<Leftovers>,
     on_new_revision: RevisionCallback,
 }
 
@@ -125,11 +124,11 @@ impl KvMachine {
         let written_mvcc = store.read().mvcc.clone();
         let import = ImportRecord::read(&*store.tables)?;
         let end = store.read().change_log.next_number().max(import.as_ref().map_or(0, |import| import.numbers().end));
-        let leftovers = flush::leftovers(&*store.tables, end)?;
+        let leftovers = Leftovers::find(&*store.tables, end)?;
         Ok(KvMachine {
             import,
             // A snapshot first writes what is unwritten, and so never has the leftovers.
-            unwritten_bytes: leftovers.changes.len(),
+            unwritten_bytes: leftovers.is_some().into(),
             leftovers,
             written_mvcc,
             store: Arc::new(store),
@@ -233,7 +232,7 @@ impl KvMachine {
             _ => return Err(KvError::AlreadyBootstrapped),
         }
         let (store, sessions) = (self.store.clone(), self.sessions.clone());
-        while Executor::new(&store, &mut sessions.lock()).end_sessions(self.applied.log_time) {
+        while Executor::new(&store, &mut sessions.lock(), 0).end_sessions(self.applied.log_time) {
             self.queue_write()?;
         }
         self.write_durably()
@@ -308,7 +307,7 @@ impl StateMachine for KvMachine {
                 store.write().set_membership(self.applied.membership.clone());
             }
             let mut sessions = sessions.lock();
-            let mut executor = Executor::new(&store, &mut sessions);
+            let mut executor = Executor::new(&store, &mut sessions, self.recent_bytes_max.min(QUEUED_BYTES_MAX));
             executor.begin_entry(entry.index, self.applied.log_time);
             let mut import = None;
             replies.push(match action {
@@ -428,7 +427,7 @@ impl StateMachine for KvMachine {
         self.written_duplicates = self.applied.duplicates.clone();
         self.written_mvcc = self.store.read().mvcc.clone();
         self.purge = None;
-        self.leftovers = TableBatch::default();
+        self.leftovers = None;
         self.unwritten_bytes = 0;
         (self.on_new_revision)(self.revision());
         self.applied()
@@ -440,7 +439,10 @@ impl StateMachine for KvMachine {
             if !store.wait_for_writer(|queue| queue.written >= writes)? {
                 return Ok(None);
             }
+            // A view between the parts of a write may lack the record of an import.
+            let delay = store.tables.delay_snapshots();
             let view = store.tables.view();
+            drop(delay);
             let applied = read_progress(&*view)?.index;
             let digest = digest::of_unless(&*view, is_cancelled).map_err(KvError::Tables)?;
             Ok(digest.map(|digest| (applied, digest)))

@@ -112,7 +112,7 @@ pub(crate) fn read(
         let next = Segment { number: numbers.start, revision: page.next.revision, bytes_before: page.log_bytes };
         store.page_ends.insert(range, page.next.changes_read, next);
     }
-    page.finish(store, current)
+    page.finish(&history, current)
 }
 
 /// Why a page ends before a change.
@@ -203,9 +203,9 @@ impl<'a> PageBuilder<'a> {
     }
 
     /// Reads the long values, and builds the result. `current` is the revision at which the read began.
-    fn finish(self, store: &Store, current: u64) -> Result<Changes, ReadError> {
+    fn finish(self, history: &History<'_>, current: u64) -> Result<Changes, ReadError> {
         let PageBuilder { records, next, log_bytes, stop, reached, .. } = self;
-        let changes: Vec<Change> = records.into_iter().map(|record| record.load(store)).collect::<Result<_, _>>()?;
+        let changes: Vec<Change> = records.into_iter().map(|record| record.load(history)).collect::<Result<_, _>>()?;
         Ok(match (stop, reached) {
             (Some(Stop::Full { bytes }), _) if changes.is_empty() => Changes::TooLarge { bytes },
             (Some(Stop::Full { .. }), _) => Changes::Page { changes, next, more: true, log_bytes },

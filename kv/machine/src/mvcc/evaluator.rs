@@ -18,6 +18,7 @@ use super::selection::{Selection, passes_filters};
 use super::view::{View, Visit};
 use super::{OpError, check_revision};
 use crate::state::owner::Owner;
+use crate::state::scan::Located;
 use crate::state::scan::{ScanLimits, charge_bytes};
 use crate::state::store::Store;
 
@@ -219,9 +220,13 @@ impl<'a, 's> Evaluator<'a, 's> {
         self.work.spend(put.key.len() + put.value.as_ref().map_or(0, |value| value.len()))?;
         let previous = indexed.filter(|_| put.returns_previous || put.value.is_none());
         let previous = previous.map(|indexed| self.load(&put.key, LazyItem::Stored(indexed))).transpose()?;
+        let keeps_value = put.value.is_none();
         let value = put.value.or_else(|| previous.as_ref().map(|item| item.value.clone())).unwrap_or_default();
         let previous = previous.filter(|_| put.returns_previous).map(|item| ScanItem { key: put.key.clone(), item });
         self.overlay.stage_put(put.key.0, before, value, owner, self.view.revision + 1);
+        if keeps_value {
+            self.overlay.limit_copy();
+        }
         self.result.spend(previous.as_ref().map_or(0, ScanItem::bytes))?;
         Ok(Outcome::Put { previous })
     }
@@ -260,9 +265,9 @@ impl<'a, 's> Evaluator<'a, 's> {
     /// work so far, and must be the same in every build of a cluster.
     fn for_each_staged(&self, keys: &KeyRange, visit: Visit<'_>) -> Result<(), OpError> {
         let mut staged = self.overlay.staged_in(keys).peekable();
-        let mut pass = |key: &[u8], item: Option<&Item>| {
+        let mut pass = |key: &[u8], item: Option<Located>| {
             self.work.spend(KEY_WORK_BYTES + key.len())?;
-            item.map_or(Ok(()), |item| visit(key, LazyItem::Loaded(item.clone())))
+            item.map_or(Ok(()), |item| visit(key, item.into()))
         };
         for part in self.overlay.deleted_parts(keys) {
             self.view.for_each(self.store, &part, &mut |deleted, _| {

@@ -80,7 +80,7 @@ pub(crate) fn read(history: &History<'_>, query: &EventQuery, compacted: u64) ->
 
 fn event_of(history: &History<'_>, record: Record, with_previous: bool) -> Result<Event, OpError> {
     let previous = if with_previous { history.previous(&record)? } else { None };
-    Ok(Event { change: record.load(history.store)?, previous })
+    Ok(Event { change: record.load(history)?, previous })
 }
 
 fn event_bytes(Event { change, previous }: &Event) -> usize {

@@ -60,7 +60,7 @@ impl<'a> ChangeRef<'a> {
     /// Returns the length of the value, or zero for a deletion.
     pub(super) fn value_bytes(self) -> usize {
         match self {
-            ChangeRef::Recent(change) => change.item().map_or(0, |item| item.value.len()),
+            ChangeRef::Recent(change) => change.value_bytes(),
             ChangeRef::Stored(change) => change.value_bytes(),
         }
     }
@@ -70,6 +70,10 @@ impl<'a> ChangeRef<'a> {
         match self {
             ChangeRef::Recent(RecentChange::Deletion { revision, key }) => {
                 Record { number, revision, key: Bytes::copy_from_slice(key), item: None }
+            }
+            ChangeRef::Recent(RecentChange::Derived { key, item }) => {
+                let (key, item) = (Bytes::copy_from_slice(key), Some(LazyItem::Stored(item.indexed)));
+                Record { number, revision: self.revision(), key, item }
             }
             ChangeRef::Recent(RecentChange::Put(change)) => {
                 let Change { revision, key, item } = change.clone();
@@ -91,9 +95,9 @@ impl<'a> ChangeRef<'a> {
 
 impl Record {
     /// Completes the change by reading its value, if that is still in the tables.
-    pub(super) fn load(self, store: &Store) -> Result<Change, ReadError> {
+    pub(super) fn load(self, history: &History<'_>) -> Result<Change, ReadError> {
         let Record { revision, key, item, .. } = self;
-        let item = item.map(|item| item.load(store, &key)).transpose()?;
+        let item = history.load(&key, item)?;
         Ok(Change { revision, key: key.into(), item })
     }
 
@@ -117,6 +121,13 @@ impl History<'_> {
 
     fn tables(&self) -> Result<&dyn Tables, ReadError> {
         if self.may_block { Ok(&*self.store.tables) } else { Err(ReadError::Removed) }
+    }
+
+    fn load(&self, key: &[u8], item: Option<LazyItem>) -> Result<Option<Item>, ReadError> {
+        match item {
+            Some(LazyItem::Stored(_)) if !self.may_block => Err(ReadError::Removed),
+            item => item.map(|item| item.load(self.store, key)).transpose(),
+        }
     }
 
     /// Returns the number of the first change of a revision, which must not be in the future. The revisions that a
@@ -224,7 +235,7 @@ impl History<'_> {
 
     /// Returns the item that the key had at the revision before this change.
     pub(super) fn previous(&self, change: &Record) -> Result<Option<Item>, OpError> {
-        let load = |item: Option<LazyItem>| item.map(|item| item.load(self.store, &change.key)).transpose();
+        let load = |item| self.load(&change.key, item);
         self.read_previous(change).and_then(load).map_err(|error| self.explain(change.number, error))
     }
 

@@ -149,6 +149,7 @@ impl OrderedRead<'_> {
                 keys.extend_from_slice(key.as_bytes());
                 let item = match item {
                     LazyItem::Loaded(item) => Located::Here(item),
+                    LazyItem::Derived(derived) => Located::Derived(derived),
                     LazyItem::Stored(indexed) => {
                         (self.spend)(VALUE_WORK_BYTES + indexed.value_bytes())?;
                         locate(&state, &indexed)

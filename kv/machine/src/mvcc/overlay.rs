@@ -2,6 +2,7 @@
 //! discarded if it is rejected.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use consensus_api::Data;
@@ -10,9 +11,12 @@ use twox_hash::XxHash3_64;
 
 use crate::error::KvError;
 use crate::sessions::Sessions;
+use crate::state::derived::DerivedItem;
 use crate::state::index::index_key::IndexKey;
 use crate::state::owner::Owner;
+use crate::state::scan::Located;
 use crate::state::scan::{Page, ScanLimits};
+use crate::state::store::ReadError;
 use crate::state::store::Store;
 use crate::state::{IndexedItem, State};
 use crate::tables::record::change_bytes;
@@ -52,9 +56,22 @@ struct Staged {
     /// `None` deletes the key.
     item: Option<Item>,
     value_hash: u64,
+    /// If this is set, `item` lacks its value.
+    derived: Option<Arc<DerivedItem>>,
 }
 
 impl Staged {
+    fn located(&self) -> Option<Located> {
+        self.derived.clone().map(Located::Derived).or_else(|| self.item.clone().map(Located::Here))
+    }
+
+    fn value_bytes(&self) -> usize {
+        match &self.derived {
+            Some(derived) => derived.indexed.value_bytes(),
+            None => self.item.as_ref().map_or(0, |item| item.value.len()),
+        }
+    }
+
     fn after(&self) -> Option<Owner> {
         self.item.as_ref().and_then(Owner::of)
     }
@@ -80,11 +97,26 @@ pub(crate) struct Overlay<'a> {
     indexed: usize,
     /// The size of all changes that were kept.
     kept_bytes: usize,
+    /// How many more bytes of stored values the changes may hold; see [`Overlay::limit_copy`].
+    copy_bytes_left: usize,
 }
 
 impl<'a> Overlay<'a> {
     pub(crate) fn new(store: &'a Store) -> Overlay<'a> {
-        Overlay { store, staged: Vec::new(), ranges: Vec::new(), index: BTreeMap::new(), indexed: 0, kept_bytes: 0 }
+        Overlay {
+            store,
+            staged: Vec::new(),
+            ranges: Vec::new(),
+            index: BTreeMap::new(),
+            indexed: 0,
+            kept_bytes: 0,
+            copy_bytes_left: 0,
+        }
+    }
+
+    /// Lets the changes hold this many bytes that they have copied from stored values.
+    pub(crate) fn with_copy_bytes_max(self, bytes_max: usize) -> Overlay<'a> {
+        Overlay { copy_bytes_left: bytes_max, ..self }
     }
 
     pub(crate) fn store(&self) -> &'a Store {
@@ -118,10 +150,10 @@ impl<'a> Overlay<'a> {
     }
 
     /// Returns the last staged change of each key in the range, except for keys that only a staged range has changed.
-    pub(crate) fn staged_in(&self, range: &KeyRange) -> impl Iterator<Item = (&Bytes, Option<&Item>)> {
+    pub(crate) fn staged_in(&self, range: &KeyRange) -> impl Iterator<Item = (&Bytes, Option<Located>)> {
         assert_eq!(self.indexed, self.staged.len(), "the staged changes are not indexed");
         let in_range = self.index.range::<Bytes, _>(&range.start.0..).take_while(|(key, _)| range.contains(key));
-        in_range.map(|(key, at)| (key, at.and_then(|at| self.staged[at].item.as_ref())))
+        in_range.map(|(key, at)| (key, at.and_then(|at| self.staged[at].located())))
     }
 
     fn clear_index(&mut self) {
@@ -145,14 +177,16 @@ impl<'a> Overlay<'a> {
     /// Returns the length of the key's value without reading it, or zero if the key does not exist.
     pub(crate) fn value_bytes(&self, key: &[u8]) -> usize {
         match self.staged(key) {
-            Some(staged) => staged.item.as_ref().map_or(0, |item| item.value.len()),
+            Some(staged) => staged.value_bytes(),
             None => self.store.read().get(key).as_ref().map_or(0, IndexedItem::value_bytes),
         }
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Item>, KvError> {
         match self.staged(key) {
-            Some(staged) => Ok(staged.item.clone()),
+            Some(staged) => {
+                staged.located().map(|item| self.store.fetch(key, item)).transpose().map_err(ReadError::into_failure)
+            }
             None => self.store.get(key),
         }
     }
@@ -169,13 +203,35 @@ impl<'a> Overlay<'a> {
         let (version, create_revision) = before.map_or((1, revision), |item| (item.version + 1, item.create_revision));
         let (value_hash, session) = (XxHash3_64::oneshot(&value), owner.map(Owner::to_stored));
         let item = Item { value, version, create_revision, mod_revision: revision, session };
-        self.staged.push(Staged { key, before: before.and_then(|item| item.owner), item: Some(item), value_hash });
+        self.staged.push(Staged {
+            key,
+            before: before.and_then(|item| item.owner),
+            item: Some(item),
+            value_hash,
+            derived: None,
+        });
         version
+    }
+
+    /// Accounts for the last staged put, whose value begins with the key's current value. Once the changes hold too many
+    /// such copies, the put becomes a [derived item](crate::state::derived).
+    pub(crate) fn limit_copy(&mut self) {
+        let Some(Staged { key, item: Some(item), value_hash, derived, .. }) = self.staged.last_mut() else {
+            unreachable!("no put is staged")
+        };
+        let Some(base) = self.store.read().get(key) else { unreachable!("a put has copied a missing value") };
+        if let Some(left) = self.copy_bytes_left.checked_sub(base.value_bytes()) {
+            self.copy_bytes_left = left;
+            return;
+        }
+        let value = std::mem::take(&mut item.value);
+        let indexed = IndexedItem::new(0, key, item, *value_hash, value.len());
+        *derived = Some(Arc::new(DerivedItem { indexed, base, suffix: value[base.value_bytes()..].to_vec().into() }));
     }
 
     /// Stages the deletion of an existing key that belongs to `owner`.
     pub(crate) fn stage_delete(&mut self, key: Bytes, owner: Option<Owner>) {
-        self.staged.push(Staged { key, before: owner, item: None, value_hash: 0 });
+        self.staged.push(Staged { key, before: owner, item: None, value_hash: 0, derived: None });
     }
 
     /// Stages the deletion of a range that has `count` keys, including the staged keys, which must be indexed.
@@ -219,8 +275,8 @@ impl<'a> Overlay<'a> {
                 self.kept_bytes += delete_range(state, &range, revision, sessions);
             }
             let (before, after) = (staged.before, staged.after());
-            let Staged { key, item, value_hash, .. } = staged;
-            self.kept_bytes += change_bytes(&key, item.as_ref().map_or(0, |item| item.value.len()));
+            self.kept_bytes += change_bytes(&staged.key, staged.value_bytes());
+            let Staged { key, item, value_hash, derived, .. } = staged;
             if before != after {
                 if let Some(before) = before {
                     sessions.remove_key(before, &key);
@@ -229,7 +285,10 @@ impl<'a> Overlay<'a> {
                     sessions.add_key(after, &key);
                 }
             }
-            state.push(Change { revision, key: key.into(), item }, value_hash);
+            match derived {
+                Some(derived) => state.push_derived(&key, derived),
+                None => state.push(Change { revision, key: key.into(), item }, value_hash),
+            }
         }
         self.kept_bytes += ranges.map(|range| delete_range(state, &range, revision, sessions)).sum::<usize>();
     }
@@ -248,7 +307,7 @@ impl<'a> Overlay<'a> {
     /// Returns the first items of the range, including staged changes.
     pub(crate) fn scan(&self, range: &KeyRange, limits: ScanLimits) -> Result<Page, KvError> {
         let in_range = self.staged.iter().filter(|staged| range.contains(&staged.key));
-        let mut changed: Vec<_> = in_range.map(|staged| (&staged.key, staged.item.as_ref())).collect();
+        let mut changed: Vec<_> = in_range.map(|staged| (&staged.key, staged.located())).collect();
         changed.sort_unstable_by_key(|(key, _)| *key);
         Ok(self.store.scan(range, limits, &changed)?.0)
     }

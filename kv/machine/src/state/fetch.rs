@@ -34,6 +34,7 @@ impl Store {
         let indexed = match located {
             Located::Here(item) => return Ok(item),
             Located::InTable(indexed) => indexed,
+            Located::Derived(derived) => return self.fetch_derived(key, derived),
         };
         if let Some(value) = self.values.get(&indexed) {
             return Ok(indexed.with_value(value));
@@ -53,6 +54,7 @@ impl Store {
         for (at, (key, located)) in found.into_iter().enumerate() {
             let item = match located {
                 Located::Here(item) => item,
+                Located::Derived(derived) => self.fetch_derived(&key, derived)?,
                 Located::InTable(indexed) if is_long(indexed.value_bytes()) => {
                     indexed.with_value(self.read_long_value(&indexed)?)
                 }

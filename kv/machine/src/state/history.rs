@@ -6,6 +6,7 @@ pub(super) mod blocks;
 pub(crate) mod change_log;
 pub(crate) mod deletions;
 pub(crate) mod flush;
+pub(crate) mod leftovers;
 pub(crate) mod page_ends;
 pub(crate) mod purge;
 pub(crate) mod retention;

@@ -6,6 +6,7 @@
 //!                 └ changes from here on are not in the tables yet
 //! ```
 
+pub(crate) mod derived;
 mod fetch;
 pub(crate) mod history;
 pub(crate) mod index;
@@ -28,6 +29,7 @@ use kv_api::mvcc::MemberAlarm;
 use kv_api::{Change, Item, KeyRange};
 use serde::{Deserialize, Serialize};
 
+use self::derived::DerivedItem;
 use self::history::blocks::{Blocks, BlocksUsage};
 use self::history::change_log::{ChangeLog, Kind, Replaced, Segment};
 use self::history::deletions::{Deletion, Deletions};
@@ -265,6 +267,14 @@ impl State {
         self.recent.push_put(change, bytes);
     }
 
+    /// Makes the put of a derived item visible.
+    pub(crate) fn push_derived(&mut self, key: &[u8], mut item: Arc<DerivedItem>) {
+        Arc::make_mut(&mut item).indexed.number = self.change_log.next_number();
+        self.revision = item.indexed.mod_revision;
+        self.log_put(self.revision, key, item.indexed);
+        self.recent.push_derived(key, item);
+    }
+
     /// Prepares for this many deletions, so that no large list is copied as it grows.
     pub(crate) fn reserve_deletions(&mut self, count: usize) {
         self.recent.reserve(count);
@@ -385,7 +395,7 @@ impl State {
         self.items.owned_keys()
     }
 
-    /// Returns the item if its change is recent. Otherwise, the item is in the tables.
+    /// Returns the item if its change is recent, and has the value.
     pub(crate) fn recent_item(&self, indexed: &IndexedItem) -> Option<&Item> {
         self.recent_change(indexed.number)?.item()
     }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use kv_api::{Change, Item};
 
+use crate::state::derived::DerivedItem;
 use crate::state::index::index_key::IndexKey;
 use crate::tables::record::change_bytes;
 
@@ -26,6 +27,7 @@ const CAPACITY_MAX: usize = 4096;
 #[derive(Clone, Copy)]
 pub(crate) enum RecentChange<'a> {
     Put(&'a Change),
+    Derived { key: &'a [u8], item: &'a Arc<DerivedItem> },
     Deletion { revision: u64, key: &'a [u8] },
 }
 
@@ -33,6 +35,7 @@ impl<'a> RecentChange<'a> {
     pub(crate) fn revision(self) -> u64 {
         match self {
             RecentChange::Put(change) => change.revision,
+            RecentChange::Derived { item, .. } => item.indexed.mod_revision,
             RecentChange::Deletion { revision, .. } => revision,
         }
     }
@@ -40,14 +43,23 @@ impl<'a> RecentChange<'a> {
     pub(crate) fn key(self) -> &'a [u8] {
         match self {
             RecentChange::Put(change) => &change.key,
-            RecentChange::Deletion { key, .. } => key,
+            RecentChange::Derived { key, .. } | RecentChange::Deletion { key, .. } => key,
         }
     }
 
+    /// Returns the length of the value, or zero for a deletion.
+    pub(crate) fn value_bytes(self) -> usize {
+        match self {
+            RecentChange::Derived { item, .. } => item.indexed.value_bytes(),
+            _ => self.item().map_or(0, |item| item.value.len()),
+        }
+    }
+
+    /// Returns the new item if its value is in memory.
     pub(crate) fn item(self) -> Option<&'a Item> {
         match self {
             RecentChange::Put(change) => change.item.as_ref(),
-            RecentChange::Deletion { .. } => None,
+            RecentChange::Derived { .. } | RecentChange::Deletion { .. } => None,
         }
     }
 }
@@ -57,6 +69,7 @@ impl<'a> RecentChange<'a> {
 enum Slot {
     /// A position in [`Chunk::puts`].
     Put(usize),
+    Derived(Box<(IndexKey, Arc<DerivedItem>)>),
     Deletion {
         revision: u64,
         key: IndexKey,
@@ -90,6 +103,7 @@ impl Chunk {
     fn change_in<'a>(&'a self, slot: &'a Slot) -> RecentChange<'a> {
         match slot {
             Slot::Put(at) => RecentChange::Put(&self.puts[*at]),
+            Slot::Derived(put) => RecentChange::Derived { key: put.0.as_bytes(), item: &put.1 },
             Slot::Deletion { revision, key } => RecentChange::Deletion { revision: *revision, key: key.as_bytes() },
         }
     }
@@ -118,6 +132,12 @@ impl Recent {
         self.open.memory_bytes += PUT_BYTES + bytes;
         self.open.slots.push(Slot::Put(self.open.puts.len()));
         self.open.puts.push(change);
+    }
+
+    /// Adds the next change, which puts a derived item.
+    pub(crate) fn push_derived(&mut self, key: &[u8], item: Arc<DerivedItem>) {
+        self.open.memory_bytes += size_of::<(IndexKey, DerivedItem)>() + change_bytes(key, item.suffix.len());
+        self.open.slots.push(Slot::Derived(Box::new((IndexKey::new(key), item))));
     }
 
     pub(crate) fn reserve(&mut self, deletions: usize) {

@@ -1,16 +1,20 @@
 //! Pages of scan results, bounded in items and bytes.
 
+use crate::state::derived::DerivedItem;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use kv_api::{ITEM_OVERHEAD_BYTES, Item, ScanItem};
 
 use super::IndexedItem;
 
-/// An item, or the location of its value in the tables.
+/// An item, or the location of its value.
+#[derive(Clone)]
 pub(crate) enum Located {
     Here(Item),
     InTable(IndexedItem),
+    Derived(Arc<DerivedItem>),
 }
 
 impl Located {
@@ -18,6 +22,7 @@ impl Located {
         match self {
             Located::Here(item) => item.value.len(),
             Located::InTable(indexed) => indexed.value_bytes(),
+            Located::Derived(derived) => derived.indexed.value_bytes(),
         }
     }
 }

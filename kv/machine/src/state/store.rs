@@ -28,6 +28,7 @@ use super::write_queue::WriteQueue;
 use super::{IndexedItem, ReportProgress, State};
 use crate::error::KvError;
 use crate::state::history::page_ends::PageEnds;
+use crate::state::recent::RecentChange;
 use crate::tables::read;
 use crate::tables::schema::{PROGRESS_KEY, Progress};
 
@@ -74,6 +75,16 @@ pub(crate) enum ReadError {
     Removed,
     #[error(transparent)]
     Failed(#[from] KvError),
+}
+
+impl ReadError {
+    /// Converts the error of a read whose record nobody could have removed.
+    pub(crate) fn into_failure(self) -> KvError {
+        match self {
+            ReadError::Removed => KvError::damaged("a stored item", self),
+            ReadError::Failed(error) => error,
+        }
+    }
 }
 
 impl Store {
@@ -193,7 +204,7 @@ impl Store {
         &self,
         range: &KeyRange,
         limits: ScanLimits,
-        changed: &[(&Bytes, Option<&Item>)],
+        changed: &[(&Bytes, Option<Located>)],
     ) -> Result<(Page, u64), KvError> {
         self.repeat_if_removed(|| {
             let (found, more, bytes, revision) = {
@@ -228,7 +239,7 @@ impl Store {
             return Ok(found);
         }
         Err(if read_progress(&*self.tables)? == written {
-            KvError::damaged("a stored item", ReadError::Removed)
+            ReadError::Removed.into_failure()
         } else {
             KvError::BeingReplaced
         })
@@ -236,33 +247,35 @@ impl Store {
 }
 
 /// Adds the items of the range to the page, until it is full.
-pub(crate) fn merge(state: &State, range: &KeyRange, changed: &[(&Bytes, Option<&Item>)], page: &mut PageBuilder) {
+pub(crate) fn merge(state: &State, range: &KeyRange, changed: &[(&Bytes, Option<Located>)], page: &mut PageBuilder) {
     let mut changed = changed.iter().peekable();
-    let here = |item: &Option<&Item>| item.map(|item| Located::Here(item.clone()));
+
     for (key, indexed) in state.range(range) {
         while let Some((changed, item)) = changed.next_if(|(changed, _)| changed[..] < *key) {
-            if here(item).is_some_and(|item| page.offer(changed, item).is_break()) {
+            if item.clone().is_some_and(|item| page.offer(changed, item).is_break()) {
                 return;
             }
         }
         let found = match changed.next_if(|(changed, _)| changed[..] == *key) {
-            Some((_, item)) => here(item),
+            Some((_, item)) => item.clone(),
             None => Some(locate(state, &indexed)),
         };
         if found.is_some_and(|found| page.offer(key, found).is_break()) {
             return;
         }
     }
-    let _full = changed.try_for_each(|(key, item)| match here(item) {
+    let _full = changed.try_for_each(|(key, item)| match item.clone() {
         Some(item) => page.offer(key, item),
         None => std::ops::ControlFlow::Continue(()),
     });
 }
 
 pub(crate) fn locate(state: &State, indexed: &IndexedItem) -> Located {
-    match state.recent_item(indexed) {
-        Some(item) => Located::Here(item.clone()),
-        None => Located::InTable(*indexed),
+    match state.recent_change(indexed.number) {
+        Some(RecentChange::Derived { item, .. }) if indexed.number > state.written_progress().changes => {
+            Located::Derived(item.clone())
+        }
+        recent => recent.and_then(RecentChange::item).cloned().map_or(Located::InTable(*indexed), Located::Here),
     }
 }
 

@@ -5,13 +5,12 @@
 
 use std::ops::Range;
 
-use consensus_api::{Data, TableBatch, TableRead};
+use consensus_api::{Data, TableRead};
 use kv_api::ImportReply;
 use serde::{Deserialize, Serialize};
 
 use super::read;
-use super::record::number_key;
-use super::schema::{CHANGES, IMPORT_KEY, META, VALUES};
+use super::schema::IMPORT_KEY;
 use crate::error::KvError;
 
 /// The progress of an import. It is equal on all replicas, and so makes the digest cover the added items.
@@ -44,16 +43,5 @@ impl ImportRecord {
 
     pub(crate) fn reply(&self) -> ImportReply {
         ImportReply { keys: self.keys, revision: self.finished_at }
-    }
-
-    /// Deletes the record and, unless the import is finished, its items.
-    pub(crate) fn discard(&self, batch: &mut TableBatch) {
-        batch.delete(META, IMPORT_KEY);
-        if self.finished_at.is_none() {
-            for number in self.numbers() {
-                batch.delete(CHANGES, number_key(number));
-                batch.delete(VALUES, number_key(number));
-            }
-        }
     }
 }

@@ -7,6 +7,7 @@ use kv_machine::{
     KvLimits, Quantity, Reply, ScanItem, ScanLimits,
 };
 
+use crate::recording_tables::RecordingTables;
 use crate::snapshots::transfer_snapshot;
 use crate::test_kv::{TestKv, data, item, payload};
 
@@ -232,4 +233,23 @@ fn a_step_is_void_if_the_users_have_changed() {
     kv.apply_next(payload(users.encode_change(&AuthChange::SetEnabled(true)).unwrap()));
     let begin = users.encode_import(&ImportRequest { id: 1, step: ImportStep::Begin }).unwrap();
     assert_eq!(kv.apply_next(payload(begin)), AUTH_CHANGED_REPLY);
+}
+
+#[test]
+fn a_crash_while_an_import_is_discarded_in_parts_leaves_the_same_state() {
+    let (tables, mut kv) = (std::sync::Arc::new(RecordingTables::default()), TestKv::new());
+    kv.machine = kv_machine::KvMachine::open(tables.clone()).unwrap();
+    run_all(&mut kv, 1, &steps()[..3]);
+    run(&mut kv, 1, &ImportStep::Finish { keys: 3, revision: REVISION, leases: Vec::new() }).unwrap_err();
+    let (before, last_step) = (tables.batches(), kv.applied_index());
+    kv.put("own", "value");
+    let digest = kv.digest();
+    assert_eq!(tables.batches() - before, 3, "the blocks, the long values and the put");
+    for kept in before..tables.batches() {
+        let mut kv = TestKv::over(tables.after_crash(kept));
+        assert_eq!(kv.applied_index(), last_step);
+        assert_empty(&kv);
+        kv.put("own", "value");
+        assert_eq!((kv.digest(), kv.stored_changes(), kv.stored_values()), (digest, 1, 0));
+    }
 }

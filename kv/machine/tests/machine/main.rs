@@ -21,6 +21,7 @@ mod mvcc;
 mod purge;
 mod read_work;
 mod reads;
+mod recording_tables;
 mod removed_users;
 mod salvage;
 mod sessions;

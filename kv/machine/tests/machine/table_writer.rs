@@ -14,7 +14,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use crate::snapshots::transfer_snapshot;
-use crate::test_kv::{TestKv, data, entries, put};
+use crate::test_kv::{TestKv, append, data, entries, put};
 
 const THREAD: &str = "table-writer";
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -199,6 +199,7 @@ proptest! {
         let command = |(at, (key, bytes, _)): (i64, &(u8, usize, usize))| match bytes {
             0 => Command::Delete { key: data(&key.to_string()), expect: Expect::Any },
             1 => mvcc::Command::Compact { revision: at / 3 }.into(),
+            _ if key % 4 == 0 => append(&(key / 8).to_string(), &at.to_string().repeat(*bytes), Expect::Any),
             _ => put(&key.to_string(), &"v".repeat(*bytes), Expect::Any),
         };
         let items = |kv: &TestKv| kv.reader().scan(&KeyRange::default(), ScanLimits::default()).unwrap().items;

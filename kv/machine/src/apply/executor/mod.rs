@@ -77,9 +77,10 @@ impl From<KvError> for ExecuteError {
 }
 
 impl<'a> Executor<'a> {
-    pub(crate) fn new(store: &'a Store, sessions: &'a mut Sessions) -> Executor<'a> {
+    /// For `copy_bytes_max`, see [`Overlay::limit_copy`]. It affects no result.
+    pub(crate) fn new(store: &'a Store, sessions: &'a mut Sessions, copy_bytes_max: usize) -> Executor<'a> {
         Executor {
-            overlay: Overlay::new(store),
+            overlay: Overlay::new(store).with_copy_bytes_max(copy_bytes_max),
             sessions,
             revision: store.read().revision,
             now: LogTime::default(),

@@ -7,10 +7,8 @@ use kv_api::mvcc::{
 use kv_api::{BATCH_RESULT_BYTES_MAX, KvLimits, Quantity};
 
 use super::{ExecuteError, Executor};
-use crate::error::KvError;
 use crate::mvcc::{Evaluator, OpError, check_revision};
 use crate::state::owner::Owner;
-use crate::state::store::ReadError;
 
 impl From<Rejection> for ExecuteError {
     fn from(rejection: Rejection) -> ExecuteError {
@@ -23,8 +21,7 @@ impl From<OpError> for ExecuteError {
         match error {
             OpError::Rejected(rejection) => rejection.into(),
             // Only this thread removes records.
-            OpError::Read(ReadError::Removed) => KvError::damaged("a stored item", error).into(),
-            OpError::Read(ReadError::Failed(error)) => error.into(),
+            OpError::Read(error) => error.into_failure().into(),
         }
     }
 }

@@ -99,6 +99,9 @@ impl Executor<'_> {
             None => value,
         };
         let version = self.overlay.stage_put(key.0, before, value, session.map(Owner::Session), self.revision + 1);
+        if start_bytes > 0 {
+            self.overlay.limit_copy();
+        }
         Ok(OperationResult::Written { version })
     }
 

@@ -17,6 +17,8 @@ use twox_hash::XxHash3_64;
 use super::KvMachine;
 use crate::error::KvError;
 use crate::sessions::{Sessions, session_store};
+use crate::state::history::flush::QueuedWrite;
+use crate::state::history::leftovers::Leftovers;
 use crate::state::owner::Owner;
 use crate::tables::block::{BlockWriter, scan_changes};
 use crate::tables::import::ImportRecord;
@@ -43,15 +45,15 @@ impl KvMachine {
             Err(StepError::Rejected(error)) => Err(error),
             Err(StepError::Failed(error)) => return Err(error),
         };
+        // Even a rejected step must not be applied again after a part of a later write; see `Leftovers`.
+        self.queue_write()?;
         Ok(codec::encode(&reply)?)
     }
 
-    /// Discards an unfinished import if a key has changed since it began. Call this before adding changes to the batch.
-    pub(super) fn discard_outdated_import(&mut self, batch: &mut TableBatch) {
-        if self.import.as_ref().is_some_and(|record| self.is_outdated(record))
-            && let Some(record) = self.import.take()
-        {
-            record.discard(batch);
+    /// Discards an unfinished import if a key has changed since it began.
+    pub(super) fn discard_outdated_import(&mut self) {
+        if self.import.as_ref().is_some_and(|record| self.is_outdated(record)) {
+            self.discard_import();
         }
     }
 
@@ -76,8 +78,8 @@ impl KvMachine {
                 self.finish_import(record, revision, &leases)
             }
             (ImportStep::Cancel, Some(_)) => {
-                let batch = self.discard_import();
-                self.write_step(batch)?;
+                self.discard_import();
+                self.write_step(TableBatch::default())?;
                 Ok(ImportReply::default())
             }
             (ImportStep::Cancel, None) => Ok(ImportReply::default()),
@@ -90,13 +92,11 @@ impl KvMachine {
         if has_keys || self.sessions.lock().leases.first().is_some() { Err(ImportError::NotEmpty) } else { Ok(()) }
     }
 
-    /// Forgets the last import, and returns the batch that deletes it from the tables.
-    fn discard_import(&mut self) -> TableBatch {
-        let mut batch = TableBatch::default();
-        if let Some(record) = self.import.take() {
-            record.discard(&mut batch);
+    /// Forgets an unfinished import. The next write deletes it from the tables.
+    fn discard_import(&mut self) {
+        if let Some(record) = self.import.take_if(|record| record.finished_at.is_none()) {
+            self.leftovers = Some(Leftovers { first: record.first_number, ends_import: true });
         }
-        batch
     }
 
     /// Writes the changes of a step, followed by everything else that has changed.
@@ -104,18 +104,16 @@ impl KvMachine {
         if let Some(record) = &self.import {
             step.put(META, IMPORT_KEY, codec::encode(record)?);
         }
-        let mut write = self.take_write()?;
-        step.changes.append(&mut write.import.changes);
-        write.import = step;
+        let write = QueuedWrite { import: step, ..self.take_write()? };
         self.write_now(write)
     }
 
     fn begin_import(&mut self, id: u64) -> Result<ImportReply, StepError> {
         self.check_empty()?;
-        let batch = self.discard_import();
+        self.discard_import();
         let first_number = self.store.read().change_log.next_number();
         self.import = Some(ImportRecord { id, first_number, ..ImportRecord::default() });
-        self.write_step(batch)?;
+        self.write_step(TableBatch::default())?;
         Ok(ImportReply::default())
     }
 
@@ -155,6 +153,7 @@ impl KvMachine {
         self.wait_until_idle()?;
         let mut last = self.delete_history(record.first_number)?;
         session_store::write_modified(&mut owners, &mut last)?;
+        drop(owners);
         self.put_imported_state(&record, revision, &mut last)?;
         let mut write = self.take_write()?;
         // No block of the history that is being deleted may get a mark.

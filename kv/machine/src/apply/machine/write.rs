@@ -92,8 +92,8 @@ impl KvMachine {
 
     /// Returns everything that has changed since the last call. The caller must queue it.
     pub(super) fn take_write(&mut self) -> Result<QueuedWrite, KvError> {
-        let (mut import, mut records) = (TableBatch::default(), TableBatch::default());
-        self.discard_outdated_import(&mut import);
+        let mut records = TableBatch::default();
+        self.discard_outdated_import();
         session_store::write_modified(&mut self.sessions.lock(), &mut records)?;
         let store = self.store.clone();
         let (changes, dropped) = store.write_long(State::take_unwritten);
@@ -102,8 +102,8 @@ impl KvMachine {
         self.add_applied_state(&mut records)?;
         Ok(QueuedWrite {
             bytes: std::mem::take(&mut self.unwritten_bytes).max(ENTRY_BYTES) + size_of_val(&dropped[..]),
-            leftovers: std::mem::take(&mut self.leftovers),
-            import,
+            leftovers: self.leftovers.take(),
+            import: TableBatch::default(),
             changes,
             dropped,
             records,

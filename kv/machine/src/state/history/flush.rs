@@ -2,26 +2,25 @@
 //! the [change log](super::change_log) has dropped, and rewrites blocks.
 //!
 //! The store copies a batch twice, so the changes of a large write go ahead in parts. Their numbers lie beyond the
-//! progress record until the last part, so recovery ignores them. After a crash, the first write [deletes](leftovers) them.
+//! progress record until the last part, so recovery ignores them. After a crash, the first write [deletes](Leftovers) them.
 
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use consensus_api::Tables;
 use consensus_api::{Table, TableBatch};
+use kv_api::Change;
 
 use super::blocks::BlockEdit;
 use super::change_log::Replaced;
+use super::leftovers::Leftovers;
 use crate::error::KvError;
 use crate::state::recent::Chunk;
 use crate::state::recent::RecentChange;
 use crate::state::store::{ReadError, Store};
 use crate::tables::block::{self, Block, BlockWriter};
 use crate::tables::marks::Page;
-use crate::tables::read;
 use crate::tables::record::number_key;
 use crate::tables::record::{StoredChange, change_bytes};
 use crate::tables::schema::{CHANGES, Progress, VALUES};
@@ -44,9 +43,8 @@ const MERGE_INTERVAL_FLUSHES: u32 = 8;
 
 /// Everything that has changed between two applied indexes. The tables get it in one batch.
 pub(crate) struct QueuedWrite {
-    /// The [`leftovers`] of a crash.
-    pub(crate) leftovers: TableBatch,
-    /// The records of an import. They precede the blocks, which may take their keys.
+    pub(crate) leftovers: Option<Leftovers>,
+    /// The records of a step of an import.
     pub(crate) import: TableBatch,
     pub(crate) changes: Arc<Chunk>,
     pub(crate) dropped: Vec<Replaced>,
@@ -67,22 +65,10 @@ pub(crate) struct QueuedWrite {
 }
 
 impl QueuedWrite {
-    /// Returns whether the write should be made in parts. The records of an import must be atomic with the progress.
+    /// Returns whether the write should be made in parts.
     pub(crate) fn is_large(&self) -> bool {
-        self.bytes > LARGE_WRITE_BYTES && self.import.changes.is_empty()
+        self.bytes > LARGE_WRITE_BYTES || self.leftovers.is_some()
     }
-}
-
-/// Returns the batch that deletes the changes from the number `first` on, which an interrupted write has left behind.
-pub(crate) fn leftovers(tables: &dyn Tables, first: u64) -> Result<TableBatch, KvError> {
-    let mut batch = TableBatch::default();
-    for table in [CHANGES, VALUES] {
-        read::scan(tables, table, &first.to_be_bytes(), None, |key, _| {
-            batch.delete(table, Bytes::copy_from_slice(key));
-            Ok(ControlFlow::Continue(()))
-        })?;
-    }
-    Ok(batch)
 }
 
 /// A batch that the directory of the blocks already reflects.
@@ -128,7 +114,11 @@ impl Flusher {
     ) -> Result<Prepared, KvError> {
         let mut batch = TableBatch::default();
         if let Some(write) = &mut write {
-            batch = std::mem::take(&mut write.leftovers);
+            if let Some(leftovers) = write.leftovers {
+                batch = leftovers.delete(&*store.tables, in_parts)?;
+            }
+            // The records of an import must be atomic with the progress.
+            let in_parts = in_parts && write.import.changes.is_empty();
             batch.changes.append(&mut write.import.changes);
             add_changes(store, write, in_parts, &mut batch)?;
             self.merge_files(write, &mut batch);
@@ -205,9 +195,13 @@ fn add_changes(store: &Store, write: &mut QueuedWrite, in_parts: bool, batch: &m
             store.tables.write(std::mem::take(batch)).map_err(KvError::Tables)?;
             part_bytes = 0;
         }
-        part_bytes += change_bytes(change.key(), change.item().map_or(0, |item| item.value.len()));
+        part_bytes += change_bytes(change.key(), change.value_bytes());
         match change {
             RecentChange::Put(change) => writer.put(batch, number, change),
+            RecentChange::Derived { key, item } => {
+                let item = Some(store.fetch_derived(key, item.clone()).map_err(ReadError::into_failure)?);
+                writer.put(batch, number, &Change { revision: change.revision(), key: key.to_vec().into(), item });
+            }
             RecentChange::Deletion { revision, key } => {
                 writer.put_stored(batch, number, &StoredChange { revision, key, item: None });
             }

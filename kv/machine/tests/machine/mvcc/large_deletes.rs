@@ -1,52 +1,13 @@
 //! A large range delete is written in parts and read in pages, and is atomic nevertheless.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use bytes::Bytes;
-use consensus_api::{StoreError, Table, TableBatch, TableRead, Tables, Visit};
 use kv_machine::KvMachine;
-use memory::MemoryTables;
 
 use super::*;
+use crate::recording_tables::RecordingTables;
 
 const KEYS: usize = 3000;
-
-/// Tables that accept writes in parts, and remember all batches.
-#[derive(Default)]
-struct RecordingTables(MemoryTables, Mutex<Vec<TableBatch>>);
-
-impl TableRead for RecordingTables {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.0.get(table, key)
-    }
-
-    fn scan(&self, table: Table, start: &[u8], end: Option<&[u8]>, visit: Visit<'_>) -> Result<(), StoreError> {
-        self.0.scan(table, start, end, visit)
-    }
-}
-
-impl Tables for RecordingTables {
-    fn view(&self) -> Box<dyn TableRead + '_> {
-        self.0.view()
-    }
-
-    fn write(&self, batch: TableBatch) -> Result<(), StoreError> {
-        self.1.lock().unwrap().push(batch.clone());
-        self.0.write(batch)
-    }
-
-    fn delay_snapshots(&self) -> Option<Box<dyn Sync + '_>> {
-        Some(Box::new(()))
-    }
-
-    fn get_persisted(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.0.get_persisted(table, key)
-    }
-
-    fn flush(&self) -> Result<(), StoreError> {
-        self.0.flush()
-    }
-}
 
 fn key(number: usize) -> String {
     format!("{number:04000}")
@@ -63,17 +24,15 @@ fn a_crash_between_the_parts_leaves_the_state_before_the_delete() {
     let (tables, mut kv) = (Arc::new(RecordingTables::default()), TestKv::new());
     kv.machine = KvMachine::open(tables.clone()).unwrap();
     fill(&mut kv);
-    let before = tables.1.lock().unwrap().len();
+    let before = tables.batches();
     write(&mut kv, delete(all_keys()));
-    let batches = tables.1.lock().unwrap();
-    assert_eq!(batches.len() - before, 12, "the parts of 12 MB");
-    for kept in [before + 1, batches.len() - 1, batches.len()] {
-        let after_crash = MemoryTables::new();
-        batches[..kept].iter().for_each(|batch| after_crash.write(batch.clone()).unwrap());
-        let mut kv = TestKv::over(after_crash);
+    let batches = tables.batches();
+    assert_eq!(batches - before, 12, "the parts of 12 MB");
+    for kept in [before + 1, batches - 1, batches] {
+        let mut kv = TestKv::over(tables.after_crash(kept));
         // Other changes take the numbers of the parts, as after a recovery.
         write(&mut kv, txn((0..9).map(|number| put(&format!("other{number}"), "v"))));
-        assert_eq!(kv.restart().reader().key_count(), 9 + if kept < batches.len() { KEYS } else { 0 });
+        assert_eq!(kv.restart().reader().key_count(), 9 + if kept < batches { KEYS } else { 0 });
     }
 }
 

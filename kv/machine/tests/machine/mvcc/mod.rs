@@ -1,6 +1,7 @@
 //! The commands and reads with etcd's rules.
 
 mod compacted;
+mod copied_values;
 mod history;
 mod lagging_watches;
 mod large_deletes;
