@@ -33,7 +33,7 @@ impl Writer {
             let permissions = self.auth.permissions_for(principal, &check).await?;
             check(&permissions)?;
             if matches!(request.step, ImportStep::Add { .. } | ImportStep::Finish { .. }) {
-                self.check_import_space(request.id, timeout).await?;
+                self.check_import_space(request, timeout).await?;
             }
             if let Some(reply) = self.backend.propose(0, permissions.state.encode_import(request), timeout).await? {
                 let reply: Result<ImportReply, ImportError> =
@@ -44,11 +44,14 @@ impl Writer {
         Err(AuthError::Changing.into())
     }
 
-    async fn check_import_space(&self, id: u64, timeout: Duration) -> Result<(), Error> {
+    async fn check_import_space(&self, request: &ImportRequest, timeout: Duration) -> Result<(), Error> {
         // Another node may have received the earlier steps.
         self.backend.barrier(Consistency::Linearizable, timeout).await?;
-        let kv = self.backend.kv.clone();
-        let bytes = runtime::task::spawn_blocking(move || kv.import_bytes(id)).await.map_err(|_| Error::stopping())?;
+        let (kv, id) = (self.backend.kv.clone(), request.id);
+        let with_leases = matches!(&request.step, ImportStep::Finish { leases, .. } if !leases.is_empty());
+        let bytes = runtime::task::spawn_blocking(move || kv.import_bytes(id, with_leases))
+            .await
+            .map_err(|_| Error::stopping())?;
         let bytes = bytes.map_err(|error| self.backend.machine_error(error))?;
         let Some((items_bytes, index_bytes)) = bytes else { return Ok(()) };
         let checked = self.space.space().check_growth(Usage { items_bytes, index_bytes }, Growth::NEW_KEY);

@@ -101,9 +101,7 @@ impl IndexedItem {
 
     /// Returns the memory that the item's session or lease uses for its copy of the key.
     fn owned_bytes(&self, key: &[u8]) -> usize {
-        /// A slot in a tree whose nodes are about half full, and the allocator's overhead.
-        const COPY_BYTES: usize = 80;
-        self.owner.map_or(0, |_| COPY_BYTES + key.len() + key.len() / 4)
+        self.owner.map_or(0, |_| owner::key_copy_bytes(key))
     }
 
     fn replaced(&self, key: &[u8]) -> Replaced {

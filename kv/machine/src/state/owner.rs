@@ -44,6 +44,13 @@ impl fmt::Display for Owner {
     }
 }
 
+/// Returns the memory that a session or a lease uses for its copy of a key.
+pub(crate) fn key_copy_bytes(key: &[u8]) -> usize {
+    /// A slot in a tree whose nodes are about half full, and the allocator's overhead.
+    const COPY_BYTES: usize = 80;
+    COPY_BYTES + key.len() + key.len() / 4
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -133,7 +133,7 @@ fn a_cancelled_import_leaves_no_records() {
     let mut kv = TestKv::new();
     run_all(&mut kv, 1, &steps()[..3]);
     run(&mut kv, 1, &ImportStep::Cancel).unwrap();
-    assert_eq!((kv.stored_items(), kv.stored_values(), kv.reader().import_bytes(1).unwrap()), (0, 0, None));
+    assert_eq!((kv.stored_items(), kv.stored_values(), kv.reader().import_bytes(1, true).unwrap()), (0, 0, None));
 }
 
 #[test]
@@ -252,4 +252,16 @@ fn a_crash_while_an_import_is_discarded_in_parts_leaves_the_same_state() {
         kv.put("own", "value");
         assert_eq!((kv.digest(), kv.stored_changes(), kv.stored_values()), (digest, 1, 0));
     }
+}
+
+#[test]
+fn the_estimate_of_the_index_includes_the_keys_of_leases() {
+    let mut kv = TestKv::new();
+    let items = (0..4000).map(|key| ScanItem { key: data(&format!("{key:08}")), ..source().remove(2) }).collect();
+    run_all(&mut kv, 1, &[ImportStep::Begin, ImportStep::Add { offset: 0, items }]);
+    let (_, estimate) = kv.reader().import_bytes(1, true).unwrap().unwrap();
+    let leases = vec![ImportedLease { id: LEASE.0, ttl_s: 60, remaining_s: 10 }];
+    run(&mut kv, 1, &ImportStep::Finish { keys: 4000, revision: REVISION, leases }).unwrap();
+    let actual = kv.reader().index_bytes() as u64;
+    assert!(estimate.abs_diff(actual) < actual / 10, "{estimate} for {actual}");
 }
