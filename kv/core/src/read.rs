@@ -330,10 +330,20 @@ impl Reader {
     }
 
     /// Looks up a lease, with its keys if `with_keys` is set. Returns `None` if the lease does not exist. After a
-    /// leader change, the remaining time is [`LeaseInfo::restarted_ms`].
-    pub async fn lease(&self, id: LeaseId, with_keys: bool) -> Result<Option<LeaseInfo>, Error> {
+    /// leader change, the remaining time is [`LeaseInfo::restarted_ms`]. The reservation and the errors are those of
+    /// [`Reader::execute_for`].
+    pub async fn lease(
+        &self,
+        principal: &Principal,
+        id: LeaseId,
+        with_keys: bool,
+    ) -> Result<(Option<LeaseInfo>, Reservation), Error> {
         let engine = self.backend.log.status().engine;
-        let (expiry, mut lease) = self.state(move |kv| (kv.lease_expiry(), kv.lease(id, with_keys))).await?;
+        let read = move |kv: &KvReader| (kv.lease_expiry(), kv.lease(id, with_keys));
+        let bytes_of = |(_, lease): &(_, Option<LeaseInfo>)| {
+            lease.iter().flat_map(|lease| &lease.keys).map(|key| key.len().max(size_of::<Data>())).sum()
+        };
+        let ((expiry, mut lease), reservation) = self.read_list(self.auth.account(principal), read, bytes_of).await?;
         // The new leader's first `Expire` command will restart all leases, but has not been applied yet. Compare the
         // leader's id separately, because a Raft follower's ballot names its vote, not its leader.
         if let (Some(expiry), Some(lease)) = (expiry, &mut lease)
@@ -341,12 +351,14 @@ impl Reader {
         {
             lease.remaining_ms = lease.restarted_ms;
         }
-        Ok(lease)
+        Ok((lease, reservation))
     }
 
-    /// Returns the ids of all leases, in the order of their deadlines.
-    pub async fn leases(&self) -> Result<Vec<LeaseId>, Error> {
-        self.state(|kv| kv.leases_by_deadline()).await
+    /// Returns the ids of all leases, in the order of their deadlines. The reservation and the errors are those of
+    /// [`Reader::execute_for`].
+    pub async fn leases(&self, principal: &Principal) -> Result<(Vec<LeaseId>, Reservation), Error> {
+        self.read_list(self.auth.account(principal), KvReader::leases_by_deadline, |ids| 2 * size_of_val(&ids[..]))
+            .await
     }
 
     /// Runs a short read that may wait for the state machine's lock, but not for the disk.

@@ -123,7 +123,8 @@ impl Lease for LeaseService {
     ) -> Result<Response<LeaseTimeToLiveResponse>, Status> {
         let (client, LeaseTimeToLiveRequest { id, keys: with_keys }) = split(request);
         self.prepare_read(&client).await?;
-        let lease = self.store.service.read().lease(LeaseId(id), with_keys).await.map_err(Error::from)?;
+        let (lease, _reservation) =
+            self.store.service.read().lease(&client.principal, LeaseId(id), with_keys).await.map_err(Error::from)?;
         client.check_again(Need::User)?;
         let header = header(&self.store, self.store.revision());
         let mut response = LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() };
@@ -144,7 +145,7 @@ impl Lease for LeaseService {
     ) -> Result<Response<LeaseLeasesResponse>, Status> {
         let (client, _) = split(request);
         self.prepare_read(&client).await?;
-        let leases = self.store.service.read().leases().await.map_err(Error::from)?;
+        let (leases, _reservation) = self.store.service.read().leases(&client.principal).await.map_err(Error::from)?;
         client.check_again(Need::User)?;
         let leases = leases.into_iter().map(|LeaseId(id)| LeaseStatus { id }).collect();
         Ok(Response::new(LeaseLeasesResponse { header: header(&self.store, self.store.revision()), leases }))

@@ -13,6 +13,7 @@ mod gateway;
 mod grpc_health;
 mod health;
 mod json;
+mod json_message;
 mod json_splitter;
 mod memory;
 mod methods;

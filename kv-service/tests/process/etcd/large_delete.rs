@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use etcd_proto::kv_client::KvClient;
+use etcd_proto::lease_client::LeaseClient;
 use etcd_proto::request_op::Request;
-use etcd_proto::{PutRequest, RequestOp, TxnRequest};
+use etcd_proto::{LeaseGrantRequest, LeaseTimeToLiveRequest, PutRequest, RequestOp, TxnRequest};
 use futures_util::{StreamExt, stream};
 use kv_api::{ImportRequest, ImportStep, Item, Operation, ScanItem, Txn};
 use kv_client::http::HttpClient;
@@ -132,6 +133,32 @@ async fn the_end_of_the_largest_lease_stays_within_the_memory_limit(engine: &'st
     assert_peak_is_within_the_limits(&cluster).await;
 }
 
+async fn lists_of_leases_and_of_their_keys_stay_within_the_memory_limit(engine: &'static str) {
+    const LEASES: i64 = 100_000;
+    let (_group, cluster) = limited_node(engine).await;
+    let client = cluster.etcd(1).grpc(LeaseClient::with_origin);
+    let grant = async |id| {
+        client.clone().lease_grant(LeaseGrantRequest { id, ttl: 3600 }).await.unwrap();
+    };
+    stream::iter(1..=LEASES).for_each_concurrent(128, &grant).await;
+    let before = memory_bytes(cluster.pid(1), "VmHWM:");
+    assert_eq!(cluster.etcd(1).call("/v3/lease/leases", &json!({}))["leases"].as_array().unwrap().len() as i64, LEASES);
+    assert_growth_is_below(&cluster, 1, before, 40);
+
+    let keys = async || {
+        let mut client = client.clone().max_decoding_message_size(usize::MAX);
+        client
+            .lease_time_to_live(LeaseTimeToLiveRequest { id: 7, keys: true })
+            .await
+            .map(|found| found.get_ref().keys.len())
+    };
+    fill(&cluster, 12_000, 7).await;
+    assert_eq!(keys().await.unwrap(), 12_000);
+    fill(&cluster, 1 << 17, 7).await;
+    let beyond_the_share = keys().await.unwrap_err();
+    assert!(beyond_the_share.message().contains("12582912"), "{beyond_the_share}");
+}
+
 async fn puts_that_copy_large_values_stay_within_the_memory_limit(engine: &'static str) {
     let (_group, cluster) = limited_node(engine).await;
     let (mut client, value) = (cluster.etcd(1).grpc(KvClient::with_origin), "v".repeat(1_000_000));
@@ -185,7 +212,10 @@ mod long {
     with_prerequisites!(
         needs_cgroups,
         each_engine: [a_large_range_delete_stays_within_the_memory_limit],
-        raft: [the_end_of_the_largest_lease_stays_within_the_memory_limit],
+        raft: [
+            the_end_of_the_largest_lease_stays_within_the_memory_limit,
+            lists_of_leases_and_of_their_keys_stay_within_the_memory_limit
+        ],
         paxos: [puts_that_copy_large_values_stay_within_the_memory_limit],
         quepaxa: [an_import_and_its_cancellation_stay_within_the_memory_limit]
     );

@@ -134,10 +134,15 @@ mod tests {
     fn reads_go_on_after_the_runtime_of_an_earlier_read_has_stopped() {
         let service = FakeLog::alone().service();
         let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let reads = || async { (service.read().shared_barrier().await, service.read().leases().await) };
+        let reads = || async {
+            (
+                service.read().shared_barrier().await,
+                service.read().leases(&crate::testing::anonymous()).await.map(|(ids, _)| ids),
+            )
+        };
         runtime().block_on(async {
             assert!(service.read().shared_barrier().now_or_never().is_none());
-            assert!(service.read().leases().now_or_never().is_none());
+            assert!(service.read().leases(&crate::testing::anonymous()).now_or_never().is_none());
         });
         let outcome = runtime().block_on(async { runtime::time::timeout(Duration::from_secs(20), reads()).await });
         assert_eq!(outcome.unwrap(), (Ok(()), Ok(Vec::new())));

@@ -68,12 +68,37 @@ impl Reader {
             if !matches!(outcome, Err(Error::Mvcc(Rejection::TooLarge { what: Quantity::ResultBytes, .. }))) {
                 break;
             }
-            let results = self.results.for_account(account);
-            let bytes_max = bytes_max.min(results.reservable_bytes() / COPIES);
-            let reservation = results.reserve(COPIES * bytes_max, self.backend.settings.request_timeout).await?;
+            let (bytes_max, reservation) = self.reserve_result(account, bytes_max).await?;
             outcome = self.run_range(Cost::Large, account, read(bytes_max, usize::MAX, reservation)).await;
         }
         outcome
+    }
+
+    /// Reads a list from memory under the same limits. `bytes_of` returns the size of its encoded form.
+    pub(super) async fn read_list<R: Send + 'static>(
+        &self,
+        account: Account,
+        read: impl Fn(&KvReader) -> R + Copy + Send + 'static,
+        bytes_of: fn(&R) -> usize,
+    ) -> Result<(R, Reservation), Error> {
+        let within = |bytes_max| {
+            self.state(move |kv| {
+                let list = read(kv);
+                Rejection::check_size(Quantity::ResultBytes, bytes_of(&list), bytes_max).map(|()| list)
+            })
+        };
+        if let Ok(list) = within(FREE_BYTES).await? {
+            return Ok((list, Reservation::default()));
+        }
+        let (bytes_max, reservation) = self.reserve_result(account, READ_RESULT_BYTES_MAX).await?;
+        Ok((within(bytes_max).await??, reservation))
+    }
+
+    /// Reserves memory for a result of up to `bytes_max`, or for less if the account may not have as much. Returns that size.
+    async fn reserve_result(&self, account: Account, bytes_max: usize) -> Result<(usize, Reservation), Error> {
+        let pool = self.results.for_account(account);
+        let bytes_max = bytes_max.min(pool.reservable_bytes() / COPIES);
+        Ok((bytes_max, pool.reserve(COPIES * bytes_max, self.backend.settings.request_timeout).await?))
     }
 
     pub(super) async fn run_range<R: Send + 'static>(
@@ -123,6 +148,17 @@ mod tests {
         let (reply, _reservation) = reader.execute_for(&principal, &large).await.unwrap();
         assert!(matches!(reply.outcome, Outcome::Range { items, .. } if items.len() == 3));
         assert_eq!(results.reserved_bytes(), COPIES * RESERVED_BYTES[0]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_list_waits_for_memory_and_has_a_limit() {
+        let service = FakeLog::alone().service();
+        let list = |bytes: usize| service.read().read_list(Account::Unlimited, move |_| bytes, |bytes| *bytes);
+        let (_, reservation) = list(FREE_BYTES + 1).await.unwrap();
+        assert_eq!(list(FREE_BYTES).await.unwrap().1.bytes(), 0);
+        assert_eq!(list(FREE_BYTES + 1).await.unwrap_err().code(), ErrorCode::TooBusy);
+        drop(reservation);
+        assert!(matches!(list(READ_RESULT_BYTES_MAX + 1).await, Err(Error::Mvcc(Rejection::TooLarge { .. }))));
     }
 
     #[tokio::test]

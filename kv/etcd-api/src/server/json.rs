@@ -6,12 +6,13 @@ use std::sync::LazyLock;
 use bytes::{Buf, BufMut, Bytes};
 use http::StatusCode;
 use prost::Message;
-use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor, SerializeOptions};
+use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor};
 use serde_json::{Deserializer, Value, json};
 use tonic::codec::{DecodeBuf, Decoder};
 use tonic::{Code, Status};
 
 use super::PREFIX_BYTES;
+use super::json_message::JsonMessage;
 use super::methods::Method;
 use crate::{Error, REQUEST_BYTES_MAX};
 
@@ -100,13 +101,10 @@ impl Decoder for EncodedMessages {
 
 /// Converts an encoded response of a method to JSON text. Each response of a stream is a line.
 pub(super) fn to_text(method: &MethodDescriptor, encoded: Bytes) -> Result<Bytes, Error> {
-    let failed = |error: &dyn Display| Error::Unknown(format!("the response has no JSON form ({error})"));
-    let message = DynamicMessage::decode(method.output(), encoded).map_err(|error| failed(&error))?;
     let (before, after) = if method.is_server_streaming() { ("{\"result\":", "}\n") } else { ("", "") };
     let mut text = Vec::from(before);
-    let options = SerializeOptions::new().use_proto_field_name(true);
-    let written = message.serialize_with_options(&mut serde_json::Serializer::new(&mut text), &options);
-    written.map_err(|error| failed(&error))?;
+    let written = serde_json::to_writer(&mut text, &JsonMessage(method.output(), encoded));
+    written.map_err(|error| Error::Unknown(format!("the response has no JSON form ({error})")))?;
     text.extend_from_slice(after.as_bytes());
     Ok(text.into())
 }
