@@ -93,6 +93,9 @@ struct State {
     /// When the last applied proposal was admitted.
     last_applied_since: Option<Instant>,
     gave_up_at: Option<Instant>,
+    /// The recent proposal with the longest timeout. The window is sized for that timeout: if a sync takes a second, callers
+    /// that wait for two seconds would otherwise shrink it to one proposal, and crowd out the callers that wait for five.
+    most_patient: Option<Proposal>,
 }
 
 /// A proposal's place in the window. Set its ending before you drop it.
@@ -151,6 +154,9 @@ impl State {
         if self.is_lifo(now) && proposal.timeout < self.window.target().min(SPARE_TIME_MAX) * 2 {
             return None;
         }
+        if proposal.timeout >= self.longest_timeout(now) {
+            self.most_patient = Some(proposal);
+        }
         self.last_number += 1;
         if (self.waiting.is_empty() || self.is_lifo(now)) && self.has_room(proposal, now) {
             self.start(self.last_number, proposal, now);
@@ -163,6 +169,10 @@ impl State {
         self.waiting.insert(self.last_number, (proposal, sender));
         self.by_flow.insert((proposal.flow, self.last_number));
         Some((self.last_number, Some(turn)))
+    }
+
+    fn longest_timeout(&self, now: Instant) -> Duration {
+        self.most_patient.filter(|it| now < it.deadline).map_or(Duration::ZERO, |it| it.timeout)
     }
 
     fn is_lifo(&self, now: Instant) -> bool {
@@ -216,17 +226,18 @@ impl State {
     }
 
     fn correct_window(&mut self, &InFlight { proposal, since, load }: &InFlight, ending: Ending, now: Instant) {
+        let timeout = proposal.timeout.max(self.longest_timeout(now));
         match ending {
             Ending::Applied { entries, members } => {
                 self.last_applied_since = Some(since);
-                self.window.on_applied(Sample { load, entries, delay: now - since }, proposal.timeout, members.max(1));
+                self.window.on_applied(Sample { load, entries, delay: now - since }, timeout, members.max(1));
             }
             Ending::Abandoned => {
                 // A caller may be less patient than its timeout says, and have spent its time in the queue.
                 if !self.waiting.is_empty() {
                     self.gave_up_at = Some(now);
                 }
-                self.window.on_abandoned(load, now - since);
+                self.window.on_abandoned(load, now - since, timeout);
             }
             Ending::Rejected => {}
         }

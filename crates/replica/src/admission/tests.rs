@@ -100,3 +100,28 @@ fn a_flow_with_one_old_proposal_is_not_starved_by_a_flow_with_many_newer_proposa
     state.admit_waiting(now);
     assert_eq!(Vec::from_iter(state.in_flight.into_keys()), [1, 2, 3, 50, 51, 52, 53]);
 }
+
+#[test]
+fn impatient_callers_do_not_crowd_out_patient_callers_on_slow_disks() {
+    const SYNC_MS: u32 = 850;
+    let propose = async |admission: &AdmissionControl, applied: &Cell<u64>, patience| {
+        let (work, now) = (Work { flow: 0, commands: 1, bytes: 100 }, Instant::now());
+        let mut admitted = admission.admit(work, now, now + patience).await?;
+        // A proposal waits for the sync in progress, and then for its own sync.
+        let (before, wait_ms) = (applied.get(), 2 * SYNC_MS - elapsed().as_millis() as u32 % SYNC_MS);
+        wait_until(Instant::now() + wait_ms * MILLISECOND).await;
+        applied.update(|applied| applied + 1);
+        admitted.ending = Ending::Applied { entries: applied.get() - before, members: 3 };
+        Some(patience)
+    };
+    let served = simulation::run(1, async move {
+        let (admission, applied, start) = (AdmissionControl::default(), Cell::new(0), Instant::now());
+        let call = async |number: u32| {
+            wait_until(start + number * 33 * MILLISECOND).await;
+            let patience = if number.is_multiple_of(20) { TIMEOUT } else { 2000 * MILLISECOND };
+            timeout(patience, propose(&admission, &applied, patience)).await.ok()?
+        };
+        join_all((0..1000).map(&call)).await
+    });
+    assert_eq!(served.into_iter().filter(|patience| *patience == Some(TIMEOUT)).count(), 50);
+}

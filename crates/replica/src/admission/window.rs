@@ -81,9 +81,14 @@ impl Window {
         QUEUE_DELAY + BASE_DELAYS * self.base_delay
     }
 
+    /// Returns the target for callers that wait for up to `timeout`.
+    fn target_within(&self, timeout: Duration) -> Duration {
+        self.target().min((timeout / 2).max(QUEUE_DELAY))
+    }
+
     pub(super) fn on_applied(&mut self, sample: Sample, timeout: Duration, members: usize) {
         self.update_base_delay(sample, members as u64);
-        let target = self.target().min((timeout / 2).max(QUEUE_DELAY));
+        let target = self.target_within(timeout);
         let factor = target.div_duration_f64(sample.delay.max(Duration::from_micros(1)));
         self.limit =
             if factor < 1.0 { self.shrunk(sample, factor, members) } else { self.grown(sample, factor, members) };
@@ -114,8 +119,8 @@ impl Window {
     }
 
     /// Handles a proposal that has timed out, or whose caller has left, after `delay`.
-    pub(super) fn on_abandoned(&mut self, load: Load, delay: Duration) {
-        if delay > QUEUE_DELAY {
+    pub(super) fn on_abandoned(&mut self, load: Load, delay: Duration, timeout: Duration) {
+        if delay > self.target_within(timeout) {
             self.limit = self.limit.combine(load.times(0.5), usize::min);
         }
     }
