@@ -101,6 +101,9 @@ pub struct ReplicaStatus {
     pub members_version: u32,
     /// How long each part of the replica has been busy with its current work.
     pub stalls: Stalls,
+    /// Whether this node leads, but has missed the replies of a quorum to its last heartbeat. Its clients should then try
+    /// another node. It is true only with an engine that [appends at any node](crate::EngineInfo::appends_at_any_node).
+    pub is_quorum_silent: bool,
 }
 
 impl ReplicaStatus {
@@ -108,7 +111,16 @@ impl ReplicaStatus {
     pub fn new(engine_name: EngineName, node: NodeId, engine: EngineStatus) -> ReplicaStatus {
         let (applied_index, snapshot_index) = (LogIndex::ZERO, LogIndex::ZERO);
         let (members_version, stalls) = Default::default();
-        ReplicaStatus { engine_name, node, engine, applied_index, snapshot_index, members_version, stalls }
+        ReplicaStatus {
+            engine_name,
+            node,
+            engine,
+            applied_index,
+            snapshot_index,
+            members_version,
+            stalls,
+            is_quorum_silent: false,
+        }
     }
 }
 
@@ -131,6 +143,8 @@ pub struct Stalls {
 pub enum Event {
     /// The node's role, the leader and the ballot, at the subscription or after a change.
     Role(RoleChange),
+    /// [`ReplicaStatus::is_quorum_silent`] has changed to this value.
+    QuorumSilent(bool),
     /// The replica has stopped.
     Stopped {
         /// The reason why the replica stopped.

@@ -9,12 +9,14 @@
 //! effect. Retries then keep it that way after the cause is gone (Bronson et al., "Metastable Failures in Distributed
 //! Systems", HotOS 2021).
 //!
-//! **The [`window`] follows the delay** of the proposals, and keeps the queues within the cluster short.
+//! **The [`window`] follows the delay** of the proposals, and keeps the queues within the cluster short. The [time of a
+//! sync](sync_time) is no queue.
 //!
 //! **The queue is FIFO until a caller gives up, and then LIFO** (Maurer, "Fail at Scale", ACM Queue, 2015). A standing
 //! FIFO queue would serve only the callers that are about to leave. LIFO alone would serve each client by its rate of
 //! attempts, so every second proposal is the newest of the next flow in turn.
 
+mod sync_time;
 #[cfg(test)]
 mod tests;
 mod window;
@@ -34,6 +36,8 @@ const LATE_SHARE: f64 = 0.75;
 const LIFO_TIME: Duration = Duration::from_secs(1);
 /// The most time to spare that an overloaded node demands, beyond the same time in flight.
 const SPARE_TIME_MAX: Duration = Duration::from_millis(500);
+/// The timeout of a proposal affects the window for at most this long.
+const RECENT_TIME: Duration = Duration::from_secs(10);
 const WAITING_MAX: usize = 65_536;
 /// A window holds this many batches, so that the stages of replication overlap.
 const BATCHES_PER_WINDOW: usize = 4;
@@ -93,9 +97,9 @@ struct State {
     /// When the last applied proposal was admitted.
     last_applied_since: Option<Instant>,
     gave_up_at: Option<Instant>,
-    /// The recent proposal with the longest timeout. The window is sized for that timeout: if a sync takes a second, callers
-    /// that wait for two seconds would otherwise shrink it to one proposal, and crowd out the callers that wait for five.
-    most_patient: Option<Proposal>,
+    /// The longest recent timeout, and until when it counts. The window is sized for it, because impatient callers would
+    /// otherwise shrink the window for all.
+    longest_timeout: Option<(Duration, Instant)>,
 }
 
 /// A proposal's place in the window. Set its ending before you drop it.
@@ -137,6 +141,11 @@ impl AdmissionControl {
         Some(admitted)
     }
 
+    /// Records a completed write of this node's log.
+    pub(crate) fn on_write(&self, bytes: usize, duration: Duration) {
+        self.0.lock().window.sync_time.on_write(bytes, duration);
+    }
+
     pub(crate) fn batch_commands_max(&self) -> usize {
         self.0.lock().window.limit.proposals / BATCHES_PER_WINDOW
     }
@@ -155,7 +164,7 @@ impl State {
             return None;
         }
         if proposal.timeout >= self.longest_timeout(now) {
-            self.most_patient = Some(proposal);
+            self.longest_timeout = Some((proposal.timeout, proposal.deadline.min(now + RECENT_TIME)));
         }
         self.last_number += 1;
         if (self.waiting.is_empty() || self.is_lifo(now)) && self.has_room(proposal, now) {
@@ -172,7 +181,7 @@ impl State {
     }
 
     fn longest_timeout(&self, now: Instant) -> Duration {
-        self.most_patient.filter(|it| now < it.deadline).map_or(Duration::ZERO, |it| it.timeout)
+        self.longest_timeout.filter(|(_, until)| now < *until).map_or(Duration::ZERO, |(timeout, _)| timeout)
     }
 
     fn is_lifo(&self, now: Instant) -> bool {
@@ -227,17 +236,18 @@ impl State {
 
     fn correct_window(&mut self, &InFlight { proposal, since, load }: &InFlight, ending: Ending, now: Instant) {
         let timeout = proposal.timeout.max(self.longest_timeout(now));
+        let delay = now - since;
         match ending {
             Ending::Applied { entries, members } => {
                 self.last_applied_since = Some(since);
-                self.window.on_applied(Sample { load, entries, delay: now - since }, timeout, members.max(1));
+                self.window.on_applied(Sample { load, entries, delay }, timeout, members.max(1));
             }
             Ending::Abandoned => {
                 // A caller may be less patient than its timeout says, and have spent its time in the queue.
                 if !self.waiting.is_empty() {
                     self.gave_up_at = Some(now);
                 }
-                self.window.on_abandoned(load, now - since, timeout);
+                self.window.on_abandoned(load, delay, timeout);
             }
             Ending::Rejected => {}
         }

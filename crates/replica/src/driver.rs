@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use consensus_api::Role;
 use consensus_api::{
     AppliedMembership, Engine, EngineName, EngineSet, EngineStatus, Input, LogId, LogIndex, LogRead, Membership,
     MonoTime, NodeId, Outgoing, ReadMode, Record, Rejected, Rejection, RequestId, RoleChange, SendSnapshot,
@@ -39,6 +40,7 @@ use crate::counters::Counters;
 use crate::early_reply::{EarlyReplyMessage, WantedReplies};
 use crate::error::FatalError;
 use crate::pending::{Pending, Response};
+use crate::quorum_silence::QuorumSilence;
 use crate::receiver::PeerMessage;
 use crate::role_metrics;
 use crate::rollback_check::RollbackCheck;
@@ -85,6 +87,7 @@ pub(crate) struct Driver<E: Engine> {
     pub(crate) pending: Arc<Pending>,
     pub(crate) shared: SharedStatus,
     pub(crate) backlog: Backlog,
+    pub(crate) silence: QuorumSilence,
     pub(crate) snapshots: SnapshotHandle,
     pub(crate) consistency: ConsistencyCheck,
     pub(crate) rollbacks: RollbackCheck,
@@ -103,6 +106,7 @@ pub(crate) struct Backlog {
     /// The writes in order, each with its size and start time.
     writes: VecDeque<(WriteId, usize, MonoTime)>,
     bytes: usize,
+    persisted_at: MonoTime,
 }
 
 impl Backlog {
@@ -112,13 +116,17 @@ impl Backlog {
         self.bytes += bytes;
     }
 
-    fn persisted(&mut self, through: WriteId) {
+    /// Returns the size of the completed writes, and how long the disk has worked on them.
+    fn persisted(&mut self, through: WriteId, now: MonoTime) -> (usize, Duration) {
+        let (bytes_before, began) = (self.bytes, self.oldest().unwrap_or(now).max(self.persisted_at));
         while let Some((write, bytes, _)) = self.writes.front().copied()
             && write <= through
         {
             self.writes.pop_front();
             self.bytes -= bytes;
         }
+        self.persisted_at = now;
+        (bytes_before - self.bytes, now.since(began))
     }
 
     /// Returns when the oldest write began.
@@ -141,6 +149,7 @@ pub(crate) struct SharedStatus {
     pub(crate) role: Arc<watch::Sender<RoleChange>>,
     /// Wakes the requests that wait for a leader in their order of arrival. The order of `role` is random.
     pub(crate) role_changed: Arc<Notify>,
+    pub(crate) is_quorum_silent: watch::Sender<bool>,
     /// When this node lost its leader, unless it has a leader or has never had one.
     pub(crate) leader_lost_at: Arc<Mutex<Option<MonoTime>>>,
     pub(crate) applied_membership: Arc<Mutex<Option<AppliedMembership>>>,
@@ -167,6 +176,7 @@ impl SharedStatus {
             status,
             role,
             role_changed: Arc::default(),
+            is_quorum_silent: watch::Sender::default(),
             leader_lost_at: Arc::default(),
             formats: Arc::default(),
             applied_membership,
@@ -198,7 +208,7 @@ impl<E: Engine> Driver<E> {
         loop {
             let since = clock::now();
             self.shared.watchdog.engine.set(Some(since));
-            let wait = self.core.engine().deadline().since(since).min(WAIT_MAX);
+            let wait = self.core.engine().deadline().min(self.silence.deadline()).since(since).min(WAIT_MAX);
             let mut batch: Vec<Input<E::Message>> = Vec::new();
             let mut stop = false;
             let iteration = tokio::select! {
@@ -247,7 +257,11 @@ impl<E: Engine> Driver<E> {
         for input in batch {
             match &input {
                 Input::Propose { id, .. } if abandoned.binary_search(id).is_ok() => continue,
-                Input::Persisted { write } => self.backlog.persisted(*write),
+                Input::Persisted { write } => {
+                    let (bytes, duration) = self.backlog.persisted(*write, now);
+                    self.shared.admission.on_write(bytes, duration);
+                }
+                Input::Message { from, .. } => self.silence.on_message(*from),
                 Input::Propose { id, .. } if self.backlog.bytes > BACKLOG_BYTES_MAX => {
                     self.pending.respond([(*id, Response::Rejected(Rejection::Busy))]);
                     continue;
@@ -281,6 +295,16 @@ impl<E: Engine> Driver<E> {
                 break;
             }
         }
+        self.after_step(now);
+        Ok(())
+    }
+
+    /// Publishes the driver's own measurements, and starts the periodic work that is due.
+    fn after_step(&mut self, now: MonoTime) {
+        let is_silent = self.silence.check(self.node, &self.shared.status.borrow().engine.membership, now);
+        self.shared
+            .is_quorum_silent
+            .send_if_modified(|was_silent| std::mem::replace(was_silent, is_silent) != is_silent);
         self.shared.watchdog.disk.set(self.backlog.oldest());
         self.shared.counters.pending_writes.store(self.backlog.writes.len() as u64, Ordering::Relaxed);
         if self.snapshots.policy.is_due(now, self.core.applied()) {
@@ -291,7 +315,6 @@ impl<E: Engine> Driver<E> {
             self.hashes_sent_at = now;
             self.send_reports();
         }
-        Ok(())
     }
 
     /// Returns the reason that a thread reported for exiting. Its channel closes shortly before the report arrives, and
@@ -431,6 +454,7 @@ impl<E: Engine> ActionHandler<E::Message> for Driver<E> {
         if let Some(lost) = before.leader.filter(|leader| change.leader != Some(*leader)) {
             self.snapshots.on_leader_lost(lost);
         }
+        self.silence.restart(change.role == Role::Leader && self.engines.in_era(era).appends_at_any_node, clock::now());
         self.shared.publish_role(change);
         Ok(())
     }

@@ -6,6 +6,7 @@
 //! Operations that take several requests are in [`change_membership`], [`leader_transfer`] and [`switch_engine`].
 
 mod change_membership;
+mod events;
 mod leader_transfer;
 mod switch_engine;
 #[cfg(test)]
@@ -17,7 +18,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_api::{
-    Applied, AppliedMembership, EngineName, EngineSet, Era, Event, EventStream, LogIndex, Membership, NodeId, Permit,
+    Applied, AppliedMembership, EngineName, EngineSet, Era, EventStream, LogIndex, Membership, NodeId, Permit,
     ReadMode, Rejection, ReplicaStatus, ReplicatedLog, RequestError, RequestId, RoleChange, StatusPredicate,
 };
 use runtime::time::{Instant, timeout_at};
@@ -390,6 +391,7 @@ impl ReplicatedLog for Replica {
         (status.applied_index, status.snapshot_index) = (applied_index, snapshot_index);
         status.members_version = self.shared.versions.lowest(self.node, &status.engine.membership, clock::now);
         status.stalls = self.shared.watchdog.stalls();
+        status.is_quorum_silent = *self.shared.is_quorum_silent.borrow();
         status
     }
 
@@ -456,28 +458,7 @@ impl ReplicatedLog for Replica {
     }
 
     fn events(&self) -> EventStream {
-        let mut role = self.shared.role.subscribe();
-        role.mark_changed();
-        let stopped = self.stopped.clone();
-        Box::pin(futures_util::stream::unfold(Some((role, stopped)), |state| async move {
-            let (mut role, mut stopped) = state?;
-            let reason = tokio::select! {
-                biased;
-                ended = stopped.wait_for(Option::is_some) => Some(ended.map(|outcome| outcome.clone()).ok().flatten()),
-                _ = role.changed() => None,
-            };
-            match reason {
-                Some(outcome) => {
-                    let reason =
-                        outcome.and_then(Result::err).map_or_else(|| SHUT_DOWN.into(), |error| error.to_string());
-                    Some((Event::Stopped { reason }, None))
-                }
-                None => {
-                    let event = Event::Role(*role.borrow_and_update());
-                    Some((event, Some((role, stopped))))
-                }
-            }
-        }))
+        events::subscribe(self)
     }
 
     async fn shutdown(&self) {

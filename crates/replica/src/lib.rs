@@ -70,6 +70,7 @@ mod members;
 mod message;
 mod parts;
 mod pending;
+mod quorum_silence;
 mod reader;
 mod receiver;
 mod recovery;
@@ -107,6 +108,7 @@ use crate::driver::{Driver, SharedStatus};
 use crate::error::fatal;
 use crate::handle::ATTEMPT_TIMEOUT_MARGIN;
 use crate::pending::Pending;
+use crate::quorum_silence::QuorumSilence;
 use crate::receiver::PeerMessage;
 use crate::rollback_check::RollbackCheck;
 use crate::snapshots::{SnapshotDeps, SnapshotHandle, stored_bytes};
@@ -168,6 +170,7 @@ pub fn start<E: Engine>(config: ReplicaConfig, parts: Parts) -> Result<Replica, 
     let ReplicaConfig { engine, founders, requests_max, snapshots: settings } = config;
     let (node, boot, engines) = (engine.node, engine.boot, engine.order(E::ENGINES));
     let attempt_timeout = ATTEMPT_TIMEOUT_MARGIN + engine.timing.election_timeout;
+    let silence = QuorumSilence::new(engine.timing.clone());
     let snapshot_error = |error: StoreError| ReplicaError::Snapshots(error.into());
     let installed = parts.snapshots.installed().map_err(snapshot_error)?;
     let kept = parts.snapshots.list().map_err(snapshot_error)?;
@@ -228,6 +231,7 @@ pub fn start<E: Engine>(config: ReplicaConfig, parts: Parts) -> Result<Replica, 
         pending: pending.clone(),
         shared: shared.clone(),
         backlog: Default::default(),
+        silence,
         snapshots,
         consistency: ConsistencyCheck::new(node, version, (&applied).into()),
         rollbacks,

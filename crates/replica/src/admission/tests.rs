@@ -73,6 +73,11 @@ fn a_long_round_trip_is_no_overload_whether_it_comes_suddenly_or_gradually() {
 }
 
 #[test]
+fn a_round_trip_of_more_than_half_the_timeout_is_no_overload() {
+    assert_eq!(offer(20, |_| 3000, TIMEOUT).len(), 800);
+}
+
+#[test]
 fn a_node_with_far_less_than_its_share_grows_although_its_proposals_are_late() {
     let window_after = |proposals| {
         let (mut window, load) = (Window::default(), Load { proposals, bytes: 100 * proposals });

@@ -6,6 +6,8 @@
 
 use std::time::Duration;
 
+use super::sync_time::SyncTime;
+
 /// The queueing delay that the target allows. It is well below the default election timeout, because heartbeats share the
 /// queues of the network with the entries, and a leader whose sync takes too long counts as failed.
 const QUEUE_DELAY: Duration = Duration::from_millis(150);
@@ -13,6 +15,8 @@ const QUEUE_DELAY: Duration = Duration::from_millis(150);
 const BASE_DELAYS: u32 = 2;
 /// After this many light samples in a row, the node is not overloaded.
 const LIGHT_SAMPLES_MIN: u32 = 16;
+/// Any link can take this many bytes at once. It is about the initial window of TCP (RFC 6928).
+const SLOW_START_BYTES_MAX: usize = 16 << 10;
 const INITIAL: Load = Load { proposals: 64, bytes: 256 << 10 };
 
 /// An amount of work. Either dimension can be the bottleneck.
@@ -55,6 +59,7 @@ impl Sample {
 
 pub(super) struct Window {
     pub(super) limit: Load,
+    pub(super) sync_time: SyncTime,
     base_delay: Duration,
     /// The last sample that has met hardly any queue.
     unqueued: Option<Sample>,
@@ -68,6 +73,7 @@ impl Default for Window {
     fn default() -> Window {
         Window {
             limit: INITIAL,
+            sync_time: SyncTime::default(),
             base_delay: Duration::ZERO,
             unqueued: None,
             first_late: None,
@@ -78,12 +84,19 @@ impl Default for Window {
 
 impl Window {
     pub(super) fn target(&self) -> Duration {
-        QUEUE_DELAY + BASE_DELAYS * self.base_delay
+        QUEUE_DELAY + BASE_DELAYS * self.base_delay.max(self.sync_time.fixed())
     }
 
-    /// Returns the target for callers that wait for up to `timeout`.
+    /// Returns the longest delay that the syncs explain. No smaller window would avoid it.
+    fn sync_delay(&self) -> Duration {
+        BASE_DELAYS * self.sync_time.fixed() + QUEUE_DELAY / 2
+    }
+
+    /// Returns the target for callers that wait for up to `timeout`. The queue may take half of the time that they can spare.
     fn target_within(&self, timeout: Duration) -> Duration {
-        self.target().min((timeout / 2).max(QUEUE_DELAY))
+        // A timeout must shrink the window, even if the syncs explain it, because they may hide a queue.
+        let unavoidable = self.sync_delay().min(timeout - timeout / 8);
+        self.target().min((timeout.saturating_add(self.base_delay) / 2).max(unavoidable).max(QUEUE_DELAY))
     }
 
     pub(super) fn on_applied(&mut self, sample: Sample, timeout: Duration, members: usize) {
@@ -115,7 +128,14 @@ impl Window {
         let restored =
             self.first_late.take().filter(|first| sample.has_delay_of(first)).map_or(self.limit, |it| it.load);
         // All members may have measured the same free capacity. Each takes its share, or doubles its load.
-        restored.combine(sample.load.times((factor / members as f64).max(factor.min(2.0))), usize::max)
+        let grown = restored.combine(sample.load.times((factor / members as f64).max(factor.min(2.0))), usize::max);
+        if sample.delay > self.sync_delay() {
+            return grown;
+        }
+        // With syncs of a second, the factor is only 1.07, and a window that an election has closed would take minutes to
+        // open. More bytes must not double: on a full link, they would queue for seconds.
+        let doubled = sample.load.times(2.0);
+        grown.combine(Load { bytes: doubled.bytes.min(SLOW_START_BYTES_MAX), ..doubled }, usize::max)
     }
 
     /// Handles a proposal that has timed out, or whose caller has left, after `delay`.

@@ -46,7 +46,7 @@ pub(super) async fn exchange(
     };
     let (response, error) = match timeout(TIMEOUT, admitting).await.map_err(HelloError::lost)? {
         Ok(Ok(greeted)) => {
-            let mut welcome = hello::encode(&ServerHello::Welcome(welcome(service)))?;
+            let mut welcome = hello::encode(&ServerHello::Welcome(welcome(service, is_extended)))?;
             if is_extended {
                 // A long chain of certificates may not fit. The client then does without a ticket.
                 let ticket = hello::encode(&service.auth().issue_ticket(&greeted.principal));
@@ -111,15 +111,15 @@ async fn read_body(stream: &mut dyn Stream) -> Result<Vec<u8>, HelloError> {
     Ok(body)
 }
 
-fn welcome(service: &Service) -> Welcome {
+fn welcome(service: &Service, is_extended: bool) -> Welcome {
     let identity = service.settings().identity;
-    let View { leader, members } = View::of(service);
+    let view = View::of(service);
     Welcome {
         node: identity.node,
         cluster: identity.cluster_id,
         engine: service.status().replica().engine_name,
-        leader,
-        members,
+        leader: view.leader_for(is_extended),
+        members: view.members,
         // The cast is exact, because `WINDOW` is a small constant.
         window: WINDOW as u32,
     }
