@@ -231,6 +231,7 @@ impl Protocol for RaftProtocol {
                 (*resend_at).max(self.guard.lease_grant.expires_at())
             }
             RoleState::Candidate { resend_at, .. } => self.election_deadline().min(*resend_at),
+            _ if !self.is_voter() && self.leader().is_some() => self.guard.timer.deadline(),
             _ if self.is_eligible() => self.election_deadline(),
             _ => MonoTime::NEVER,
         };

@@ -247,6 +247,8 @@ impl RaftProtocol {
 
     pub(crate) fn leader(&self) -> Option<NodeId> {
         match &self.role {
+            // A learner starts no election that would make it forget a silent leader, and its requests would time out.
+            RoleState::Follower { .. } if !self.is_voter() && self.guard.timer.suspects(self.now) => None,
             RoleState::Follower { leader } => *leader,
             RoleState::PreCandidate { .. } | RoleState::Candidate { .. } => None,
             RoleState::Leader(leader) => (!leader.activity.is_suspended()).then_some(self.config.node),

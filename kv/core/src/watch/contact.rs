@@ -1,7 +1,7 @@
 //! Detects whether a node still receives the cluster's writes.
 //!
 //! A partitioned node applies nothing, which looks the same as an idle cluster. The node's role is not a reliable
-//! signal: a learner does not notice that its leader is gone, and a node whose disk hangs may still follow a leader. So
+//! signal: a node whose disk hangs may still follow a leader. So
 //! an idle node performs a linearizable read, which waits until the node has applied every acknowledged write.
 
 use std::sync::Arc;
