@@ -16,7 +16,7 @@ const SEARCH_BACKOFF: Backoff = Backoff { min: Duration::from_millis(100), max: 
 
 /// A load balancer may lead back to the same node, which says nothing about the others. That happens this often before
 /// the delay grows.
-const QUICK_RETURNS_MAX: u32 = 8;
+pub(super) const QUICK_RETURNS_MAX: u32 = 8;
 
 #[derive(Debug)]
 pub(super) struct LeaderLoss {

@@ -12,6 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWrite};
 
 use super::dial::{Connected, Dialed, Stream, Target, describe};
 use super::leader_loss::LeaderLoss;
+use super::leader_loss::QUICK_RETURNS_MAX;
 use super::liveness::{Liveness, StallTolerance};
 use super::request_tracker::LinkId;
 use crate::wire::{FrameReader, Leader, Requests, ServerMessage, Welcome, append_frame};
@@ -67,6 +68,16 @@ impl Link {
         if self.liveness.check(self.reads, tolerance, now) {
             self.send(&Requests { timeout_ms: 0, requests: Vec::new() });
         }
+    }
+
+    /// Returns the number of returns beyond those that a load balancer causes by chance. Only these lengthen a delay.
+    pub(super) fn excess_returns(&self) -> u32 {
+        self.returns.saturating_sub(if self.may_be_balanced() { QUICK_RETURNS_MAX } else { 0 })
+    }
+
+    /// Returns whether the dialed address is not that of a member.
+    pub(super) fn may_be_balanced(&self) -> bool {
+        !self.welcome.members.contains(&self.address)
     }
 
     pub(super) fn is_extended(&self) -> bool {

@@ -106,6 +106,7 @@ pub(super) struct RequestTracker<W> {
     /// Writes that wait until the session is open and has a free number.
     unnumbered: VecDeque<u64>,
     retries: BTreeSet<(Instant, u64)>,
+    retries_held_until: Option<Instant>,
     /// The deadlines in ascending order. A completed request stays here until [`RequestTracker::tick`] removes it.
     deadlines: VecDeque<(Instant, u64)>,
     /// The number of outstanding requests on each link.
@@ -130,6 +131,7 @@ impl<W: Waiter> RequestTracker<W> {
             ready: VecDeque::new(),
             unnumbered: VecDeque::new(),
             retries: BTreeSet::new(),
+            retries_held_until: None,
             deadlines: VecDeque::new(),
             in_flight: IdMap::default(),
             session: Session::new(),
@@ -182,8 +184,18 @@ impl<W: Waiter> RequestTracker<W> {
 
     /// Returns the time by which [`RequestTracker::tick`] must be called next.
     pub(super) fn next_wakeup(&self) -> Option<Instant> {
-        let [retry, deadline] = [self.retries.first(), self.deadlines.front()].map(|first| first.map(|(at, _)| *at));
+        let retry = self.next_retry().map(|(at, _)| at);
+        let deadline = self.deadlines.front().map(|(at, _)| *at);
         [retry, deadline, self.session.next_wakeup()].into_iter().flatten().min()
+    }
+
+    /// Delays all retries until this time, or with `None` ends that delay.
+    pub(super) fn hold_retries(&mut self, until: Option<Instant>) {
+        self.retries_held_until = until;
+    }
+
+    fn next_retry(&self) -> Option<(Instant, u64)> {
+        self.retries.first().map(|&(at, id)| (at.max(self.retries_held_until.unwrap_or(at)), id))
     }
 
     /// Fails requests whose deadline has passed, queues retries whose delay has elapsed, and renews or replaces the
@@ -195,10 +207,10 @@ impl<W: Waiter> RequestTracker<W> {
             self.deadlines.pop_front();
             self.fail(id, "no response within the request timeout");
         }
-        while let Some((at, id)) = self.retries.first().copied()
+        while let Some((at, id)) = self.next_retry()
             && at <= now
         {
-            self.retries.remove(&(at, id));
+            self.retries.pop_first();
             self.ready.push_back(id);
         }
         self.purge_queues();
@@ -345,6 +357,9 @@ impl<W: Waiter> RequestTracker<W> {
         let Some(pending) = self.pending.get_mut(&id).filter(|pending| pending.link == Some(link)) else { return };
         pending.link = None;
         self.decrement_in_flight(link);
+        if let Response::Failed(failure) = &response {
+            tracing::debug!(id, error = failure.message, "attempt failed");
+        }
         match response {
             response if matches!(self.pending[&id].kind, RequestKind::Open) => self.on_open_response(id, response, now),
             Response::Failed(failure) => self.on_failure(id, failure, now),

@@ -35,6 +35,11 @@ const BALANCER_BACKOFF: Backoff = Backoff { min: Duration::from_millis(50), max:
 /// random part of the spread.
 const IDLE_DELAY_MIN_MS: u64 = 100;
 const IDLE_DELAY_SPREAD_MS: u64 = 4900;
+/// Without any connection, the client learns no addresses. If all members moved meanwhile, it would never find them.
+const DISCONNECTED_SPREAD_MS: u64 = 900;
+/// How long retries wait for an attempt to leave a node that refuses requests. A node whose disk hangs would keep them for
+/// seconds before it refuses them again.
+const RETRY_HOLD_MAX: Duration = Duration::from_millis(250);
 /// The maximum number of links that drain at a time.
 const DRAINING_MAX: usize = 4;
 
@@ -120,7 +125,8 @@ impl Driver {
     /// All clients learn of a crash or a new leader together. If the idle clients connected at once, their handshakes
     /// would delay the clients that have a request.
     pub(super) fn delay_idle_dial(&mut self, now: Instant) {
-        self.idle_due = now + Duration::from_millis(IDLE_DELAY_MIN_MS + self.random.next_u64() % IDLE_DELAY_SPREAD_MS);
+        let spread_ms = if self.active.is_some() { IDLE_DELAY_SPREAD_MS } else { DISCONNECTED_SPREAD_MS };
+        self.idle_due = now + Duration::from_millis(IDLE_DELAY_MIN_MS + self.random.next_u64() % spread_ms);
     }
 
     fn reason(&self, now: Instant) -> Option<Reason> {
@@ -176,12 +182,14 @@ impl Driver {
         // An endpoint that is no member's address may be a load balancer, and the only way to the other nodes.
         let balancer = self.active.as_ref().filter(|active| {
             let is_tried = matches!(reason, Reason::Leader(_)) || addresses.contains(&active.address);
-            !is_tried && !active.welcome.members.contains(&active.address)
+            !is_tried && active.may_be_balanced()
         });
-        let delay = BALANCER_BACKOFF.delay(balancer.map_or(0, |link| link.returns), self.random.next_u64());
+        let delay = BALANCER_BACKOFF.delay(balancer.map_or(0, Link::excess_returns), self.random.next_u64());
         let groups = Vec::from_iter([addresses].into_iter().chain(balancer.map(|link| vec![link.address.clone()])));
+        tracing::debug!(?reason, addresses = ?groups, "connecting");
         let task = runtime::spawn(dial_in_turn(dialer, groups, cluster, delay)).abort_on_drop();
         self.first_id_after_dial = self.tracker.next_id();
+        self.tracker.hold_retries((reason == Reason::Refusing).then_some(now + RETRY_HOLD_MAX));
         self.attempt = Some(Attempt { reason, task });
         None
     }
@@ -210,6 +218,10 @@ impl Driver {
         let Some(reason) = self.attempt.take().map(|attempt| attempt.reason.clone()) else { return };
         self.addresses.try_last(&address);
         let is_better = self.is_better(&reason, outcome.as_ref().ok().map(|(_, welcome)| welcome), now);
+        // After a return to the same node, the next attempt may follow at once.
+        if is_better || self.active.as_ref().is_none_or(|active| active.excess_returns() > 0) {
+            self.tracker.hold_retries(None);
+        }
         match outcome {
             Ok(dialed) if is_better => self.on_connected(address, &reason, dialed, now),
             Ok(_) => self.leader_due = now + LEADER_REDIAL_INTERVAL,
@@ -239,7 +251,7 @@ impl Driver {
             (Reason::Leaderless, Some(active)) => active.leader_loss.on_search(found, now),
             // A new connection to the same node would only send the writes a second time.
             (Reason::Refusing | Reason::Unresponsive, Some(active)) if is_same => {
-                self.switch_due = now + REDIAL_BACKOFF.delay(active.returns, self.random.next_u64());
+                self.switch_due = now + REDIAL_BACKOFF.delay(active.excess_returns(), self.random.next_u64());
                 false
             }
             _ => true,
