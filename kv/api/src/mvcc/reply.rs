@@ -64,7 +64,7 @@ pub enum Rejection {
     #[error("the transaction may write a key twice; write each key only once")]
     DuplicateKey,
     /// A size exceeds its limit.
-    #[error("the {what} is {found}, over the limit of {limit}; make the request smaller, or split it")]
+    #[error("the {what} is {found}, over the limit of {limit}; {}", size_remedy(*.what))]
     TooLarge {
         /// The quantity that is too large.
         what: Quantity,
@@ -115,4 +115,11 @@ pub enum Rejection {
     /// The cluster has [`ALARMS_MAX`] alarms.
     #[error("the cluster has reached its limit of {ALARMS_MAX} alarms; clear some with 'etcdctl alarm disarm'")]
     TooManyAlarms,
+}
+
+fn size_remedy(what: Quantity) -> &'static str {
+    match what {
+        Quantity::ResultBytes => "ask for less at a time; the limit of a read also depends on --memory-mb",
+        _ => "make the request smaller, or split it",
+    }
 }
