@@ -8,7 +8,7 @@ use power_loss::UnsyncedData;
 use rustix::process::Signal;
 
 use crate::BoxError;
-use crate::cluster::{Cluster, PERMANENT, clock_beside};
+use crate::cluster::{Cluster, PERMANENT, clock_beside, within};
 use crate::findings::Findings;
 use crate::schedule::{Fault, Profile, Step};
 
@@ -42,7 +42,7 @@ pub(crate) async fn perform(cluster: &mut Cluster, step: &Step, findings: &Findi
         findings.add(format!("node {target}: {step}: {problem}"));
     }
     tokio::time::sleep_until((since + step.duration).into()).await;
-    repair(cluster, step.fault, target)?;
+    repair(cluster, step.fault, target).await?;
     if step.fault == Fault::DamagedTable {
         wait_for_table_repair(cluster, target).await?;
     }
@@ -65,7 +65,7 @@ async fn choose_target(cluster: &Cluster, step: &Step) -> u64 {
     match step.fault {
         Fault::RemoveMember | Fault::ReplaceMember => candidates.retain(|id| !PERMANENT.contains(id)),
         Fault::CutLinks => candidates.retain(|id| cluster.founders.contains(id)),
-        Fault::Kill | Fault::FullDisk | Fault::DamagedTable if cluster.profile == Profile::Long => {
+        Fault::Kill | Fault::LongOutage | Fault::FullDisk | Fault::DamagedTable if cluster.profile == Profile::Long => {
             candidates.retain(|id| !PERMANENT.contains(id))
         }
         _ => {}
@@ -104,7 +104,7 @@ async fn inject(cluster: &mut Cluster, step: &Step, target: u64, findings: &Find
         |id: u64| if step.number.is_multiple_of(2) { UnsyncedData::Lost } else { UnsyncedData::Torn(step.number ^ id) };
     let all = cluster.members();
     match step.fault {
-        Fault::Kill => cluster.processes.kill(target).map(drop)?,
+        Fault::Kill | Fault::LongOutage => cluster.processes.kill(target).map(drop)?,
         Fault::PowerLoss => cluster.lose_power(target, unsynced(target))?,
         Fault::PowerLossEverywhere => {
             cluster.processes.kill_all()?;
@@ -179,7 +179,7 @@ async fn change_members(cluster: &mut Cluster, fault: Fault, target: u64) -> Res
     }
 }
 
-fn repair(cluster: &mut Cluster, fault: Fault, target: u64) -> Result<(), BoxError> {
+async fn repair(cluster: &mut Cluster, fault: Fault, target: u64) -> Result<(), BoxError> {
     if let Some(links) = cluster.processes.links() {
         links.clear(&[LinkPattern::ALL])?;
     }
@@ -188,6 +188,10 @@ fn repair(cluster: &mut Cluster, fault: Fault, target: u64) -> Result<(), BoxErr
     match fault {
         Fault::Kill | Fault::PowerLoss | Fault::UnreadOutput | Fault::DamagedTable => {
             cluster.processes.start(target)?
+        }
+        Fault::LongOutage => {
+            trim_logs(cluster, &cluster.others(target)).await?;
+            cluster.processes.start(target)?;
         }
         Fault::Pause => cluster.processes.signal(target, Signal::CONT)?,
         Fault::FullDisk => {
@@ -198,6 +202,18 @@ fn repair(cluster: &mut Cluster, fault: Fault, target: u64) -> Result<(), BoxErr
         }
         Fault::ClockStep => clock_beside(&cluster.disks[&target]).set_offset(0)?,
         _ => {}
+    }
+    Ok(())
+}
+
+/// Takes two snapshots at each node, since a log keeps no entry that the older snapshot covers. A node that was catching
+/// up shortly before its outage may still find its entries.
+async fn trim_logs(cluster: &Cluster, nodes: &[u64]) -> Result<(), BoxError> {
+    for id in [nodes, nodes].concat() {
+        let client = cluster.client(&[id])?;
+        let taken =
+            within(RECOVERY_LIMIT, async || client.take_snapshot(Default::default(), RECOVERY_LIMIT).await.ok()).await;
+        taken.ok_or_else(|| format!("node {id} takes no snapshot within {RECOVERY_LIMIT:?}"))?;
     }
     Ok(())
 }

@@ -13,6 +13,8 @@ use kv_relay::{Change, Share};
 pub(crate) enum Fault {
     /// The node is killed with `kill -9`.
     Kill,
+    /// The node is killed, and stays down until the others have trimmed their logs.
+    LongOutage,
     /// The node is killed, and loses what it has not synced.
     PowerLoss,
     /// All nodes lose power at once.
@@ -89,6 +91,7 @@ impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Fault::Kill => "kill",
+            Fault::LongOutage => "long outage",
             Fault::PowerLoss => "power loss",
             Fault::PowerLossEverywhere => "power loss everywhere",
             Fault::Pause => "pause",
@@ -151,10 +154,11 @@ impl fmt::Display for Step {
     }
 }
 
-/// Returns the endless sequence of steps for a seed. Every fault occurs once before any fault repeats.
+/// Returns the endless sequence of steps for a seed. Every fault occurs once before any fault repeats. In a long run,
+/// every second kill is a long outage.
 pub(crate) fn steps(seed: u64, profile: Profile) -> impl Iterator<Item = Step> {
     let mut random = SeededRandom::new(seed);
-    let mut left = Vec::new();
+    let (mut left, mut kills) = (Vec::new(), 0);
     iter::repeat_with(move || {
         if left.is_empty() {
             left = match profile {
@@ -163,7 +167,9 @@ pub(crate) fn steps(seed: u64, profile: Profile) -> impl Iterator<Item = Step> {
             };
         }
         let fault = left.swap_remove(random.below(left.len() as u64) as usize);
-        draw(fault, &mut random)
+        kills += u32::from(fault == Fault::Kill);
+        let is_long = profile == Profile::Long && fault == Fault::Kill && kills % 2 == 1;
+        draw(if is_long { Fault::LongOutage } else { fault }, &mut random)
     })
 }
 
