@@ -74,7 +74,7 @@ PURE = $(addprefix quorate-,consensus-api engine-core engine-raft engine-multipa
 # The packages of the library.
 LIBRARY = quorate $(filter quorate-%,$(PURE)) quorate-metrics quorate-storage-rocks quorate-transport-quic
 
-.PHONY: help demo diagram playground cluster test test-long check lint portability semver advisories mutants bench compare compare-etcd simulate fit site sim soak soak-long overload schemathesis switch deps
+.PHONY: help demo diagram playground cluster test test-long check lint portability semver advisories mutants bench compare compare-etcd simulate fit site sim soak soak-long overload test-service-levels schemathesis switch deps
 
 define HELP
 Start here:
@@ -110,6 +110,7 @@ Scheduled checks (.ci/scheduled runs them all):
   make test-kubernetes   run Kubernetes' control plane on each engine [ENGINE=name] [STEPS=names]
   make test-pods         test the Helm chart and Compose; needs root [ENGINE=name] [STEPS=names] [KV_SERVICE=path]
   make test-upgrade      roll this build into a cluster of the latest release, and back [PREVIOUS=git-ref]
+  make test-service-levels  measure goodput under overload, and pauses; needs a quiet machine
   make test-embedding    build and test the SQLite example outside the repository, as the guide says
   make semver            compare the library's API with that of the latest release [PREVIOUS=git-ref]
   make advisories        list known vulnerabilities of dependencies
@@ -346,6 +347,9 @@ soak-long: deps
 	for engine in $(ENGINE:all=raft paxos quepaxa); do \
 		target/release/soak long --minutes $(MINUTES) --throttle $(THROTTLE) --store-mb $(STORE_MB) --engine $$engine $(SEED:%=--seed %) || exit; \
 	done
+
+test-service-levels: deps
+	$(CARGO) test --test process -- --ignored --nocapture --test-threads=1 service_levels::
 
 overload: ENGINE = all
 overload: deps

@@ -103,17 +103,3 @@ async fn each_append_is_applied_once_across_a_leader_failure(cluster: &mut Clust
 }
 
 tests!(each_engine: [a_client_reads_writes_and_watches_across_a_leader_failure]);
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_write_that_only_the_leader_logs_has_an_unknown_outcome() {
-    // The leader does not step down during the test.
-    let mut cluster = Cluster::start_with("raft", 3, &["--election-timeout-ms", "10000"]).await;
-    let leader = cluster.leader().await;
-    let client = cluster.client_with_timeout(&[leader], Duration::from_millis(500)).await;
-    client.put("k", "1").await.unwrap();
-    for id in cluster.others(leader) {
-        cluster.kill(id);
-    }
-    let error = client.put("k", "2").await.unwrap_err();
-    assert!(matches!(error, ClientError::Unknown { .. }), "{error}");
-}

@@ -1,13 +1,10 @@
-//! Killed nodes: with a quorum the cluster serves and loses no acknowledged write; without one it rejects requests in time.
+//! Killed nodes: with a quorum the cluster serves and loses no acknowledged write.
 
 use std::time::{Duration, Instant};
 
-use futures_util::future::join_all;
-use kv_client::HttpError;
-use local_cluster::{Access, Api, ApiClient, Write};
 use serde_json::Value;
 
-use crate::harness::{Cluster, QUICK_ELECTIONS, TIMEOUT, wait_for};
+use crate::harness::{Cluster, QUICK_ELECTIONS, wait_for};
 use crate::writers::{Writers, check};
 
 async fn no_acknowledged_write_is_lost_when_nodes_are_killed(engine: &'static str) {
@@ -39,76 +36,6 @@ async fn no_acknowledged_write_is_lost_when_nodes_are_killed(engine: &'static st
     let journals = writers.finish().await;
     cluster.start_all().await;
     check(&cluster, &journals).await;
-}
-
-/// Writes one byte through each client at the same time. Every write must succeed.
-async fn write_through_all(clients: &[Box<dyn ApiClient>]) {
-    let writes = clients.iter().enumerate().map(async |(number, client)| {
-        let write = if client.can_append() { Write::Append("x".into()) } else { Write::Put("x".into()) };
-        client.write(&format!("k{number}"), &write).await.unwrap_or_else(|error| panic!("client {number}: {error}"));
-    });
-    join_all(writes).await;
-}
-
-/// The writes begin right after the fault, so the followers forward them to the failed leader.
-async fn no_write_at_a_follower_fails_when_the_leader_is_paused_or_killed(engine: &'static str) {
-    let mut cluster = Cluster::new(engine, 3, &[]);
-    cluster.enable_etcd();
-    cluster.start_all().await;
-    for (round, signal) in ["STOP", "KILL"].into_iter().enumerate() {
-        let leader = cluster.leader().await;
-        let mut clients = Vec::new();
-        for follower in cluster.others(leader) {
-            for api in [Api::Http, Api::Native, Api::Etcd] {
-                clients.push(Access::new(&cluster, &[follower], TIMEOUT).connect(api).await.unwrap());
-            }
-        }
-        write_through_all(&clients).await;
-        cluster.signal(leader, signal);
-        write_through_all(&clients).await;
-        if signal == "STOP" {
-            cluster.signal(leader, "CONT");
-        }
-        for (number, client) in clients.iter().enumerate().filter(|(_, client)| client.can_append()) {
-            assert_eq!(client.get(&format!("k{number}")).await.unwrap(), Some("xx".repeat(round + 1)));
-        }
-    }
-}
-
-async fn five_nodes_serve_with_three_and_reject_requests_with_two(engine: &'static str) {
-    let flags = [&QUICK_ELECTIONS[..], &["--request-timeout-ms", "500"]].concat();
-    let mut cluster = Cluster::start_with(engine, 5, &flags).await;
-    let leader = cluster.leader().await;
-    let followers = cluster.others(leader);
-    cluster.http_client(&[leader]).put("k", "five").await.unwrap();
-    cluster.kill(followers[0]);
-    cluster.kill(followers[1]);
-    cluster.http_client(&[leader]).put("k", "three").await.unwrap();
-    assert_eq!(cluster.http_client(&[followers[2]]).get("k").await.unwrap().as_deref(), Some("three"));
-
-    cluster.kill(followers[2]);
-    // The leader may accept the first write before it notices the lost quorum; then the outcome is unknown.
-    let first = cluster.http_client(&[leader]).put("maybe", "x").await;
-    assert!(first.is_err(), "two of five nodes acknowledged a write");
-    for id in cluster.running() {
-        // Too short for a retry by the client.
-        let client = cluster.http_client(&[id]).with_timeout(Duration::from_millis(900));
-        let since = Instant::now();
-        let rejected = client.put("rejected", "x").await;
-        assert!(since.elapsed() < Duration::from_millis(1500), "rejected after {:?}", since.elapsed());
-        let Err(HttpError::Api { status: 503, message, .. }) = &rejected else { panic!("node {id}: {rejected:?}") };
-        // A node names the missing voters once their connections have timed out.
-        assert!(message.contains("quorum of the nodes") || message.contains("3 are needed"), "{message}");
-        let rejected = client.get("k").await;
-        assert!(matches!(&rejected, Err(HttpError::Api { status: 503, .. })), "node {id}: {rejected:?}");
-    }
-
-    cluster.run(followers[2]);
-    cluster.leader().await;
-    let client = cluster.http_client(&cluster.running());
-    assert_eq!(client.get("k").await.unwrap().as_deref(), Some("three"));
-    assert_eq!(client.get("rejected").await.unwrap(), None, "a rejected write was applied");
-    client.put("k", "three again").await.unwrap();
 }
 
 fn role_changes(log: &str) -> Vec<Value> {
@@ -174,8 +101,6 @@ mod with_icmp {
 tests!(
     each_engine: [
         no_acknowledged_write_is_lost_when_nodes_are_killed,
-        no_write_at_a_follower_fails_when_the_leader_is_paused_or_killed,
-        five_nodes_serve_with_three_and_reject_requests_with_two,
         each_role_change_is_logged_with_its_time_in_microseconds,
     ],
 );

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::harness::{Cluster, QUICK_ELECTIONS, wait_for};
+use crate::harness::{Cluster, wait_for};
 use crate::raw_http::ask;
 
 /// Whether the node is ready, and otherwise the reason.
@@ -14,30 +14,6 @@ fn readiness(cluster: &Cluster, id: u64) -> Result<(), String> {
         other => panic!("status {other}"),
     }
 }
-
-async fn a_node_is_ready_exactly_while_writes_succeed(engine: &'static str) {
-    let mut cluster = Cluster::start_with(engine, 3, &QUICK_ELECTIONS).await;
-    for id in cluster.running() {
-        wait_for("every node is ready", async || readiness(&cluster, id).ok()).await;
-    }
-    let leader = cluster.leader().await;
-    let followers = cluster.others(leader);
-    cluster.kill(leader);
-    cluster.http_client(&followers).put_until_ok("k", "v").await;
-    wait_for("two of three are a majority", async || readiness(&cluster, followers[0]).ok()).await;
-
-    cluster.kill(followers[0]);
-    let left = followers[1];
-    let reason = wait_for("one of three is not ready", async || readiness(&cluster, left).err()).await;
-    assert!(reason.contains("voters") || reason.contains("a quorum"), "{reason}");
-    assert!(cluster.try_get::<Value>(left, "/health/live").await.is_some(), "its engine runs");
-
-    cluster.run(leader);
-    wait_for("it is ready again", async || readiness(&cluster, left).ok()).await;
-    cluster.http_client(&[left]).put("k", "w").await.unwrap();
-}
-
-tests!(each_engine: [a_node_is_ready_exactly_while_writes_succeed]);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_start_blocks_is_live_and_says_why_it_is_not_ready() {

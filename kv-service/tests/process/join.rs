@@ -251,19 +251,8 @@ async fn nodes_join_a_cluster_that_was_restored_from_a_snapshot(engine: &'static
     cluster.assert_same_tables().await;
 }
 
-/// The slow disks make the promotion last long enough to be seen.
-async fn a_new_node_is_ready_only_once_it_votes(engine: &'static str) {
-    let mut cluster = Cluster::start_with(engine, 1, &["--log-delay-ms=50"]).await;
-    cluster.add_joining_node(2, 1, &[]);
-    cluster.run(2);
-    wait_for("the new node is ready", async || cluster.is_ready(2).await.then_some(())).await;
-    let members = cluster.wait_for_members(2, "the new node responds", |_| true).await;
-    assert!(member(&members, 2).unwrap().voter);
-}
-
 tests!(
     each_engine: [
-        a_new_node_is_ready_only_once_it_votes,
         a_new_node_learns_then_votes_and_replaces_lost_founders,
         a_learner_that_rejoins_with_a_blank_disk_loses_no_write,
         a_founder_returns_only_with_its_own_disk,

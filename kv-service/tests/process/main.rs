@@ -108,9 +108,11 @@ mod two_clusters;
 mod web_page;
 mod write_quorum;
 
-/// These tests need another build, which `make test-upgrade` provides.
+/// These tests need another build or a quiet machine.
 mod manual {
     mod other_format;
+    #[cfg(target_os = "linux")]
+    mod service_levels;
     mod upgrade;
 }
 

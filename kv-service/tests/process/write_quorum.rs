@@ -2,7 +2,6 @@
 
 use crate::cli::run;
 use crate::harness::Cluster;
-use crate::raw_http::ask;
 
 /// No election starts by itself, and the leader stays however slow the machine is.
 const NO_ELECTIONS: [&str; 2] = ["--election-timeout-ms", "600000"];
@@ -61,20 +60,8 @@ async fn neither_a_restart_nor_a_new_node_changes_the_write_quorum(engine: &'sta
     start_fails(&mut cluster, 2, "2", 2, "this cluster was bootstrapped with 1").await;
 }
 
-async fn a_campaign_that_cannot_succeed_is_rejected_and_the_leader_stays(engine: &'static str) {
-    let mut cluster = Cluster::start_with(engine, 3, &[&NO_ELECTIONS[..], &["--write-quorum", "1"]].concat()).await;
-    cluster.signal(3, "TERM");
-    cluster.wait_for_exit(3).await;
-    let before = cluster.wait_for_status(2, "node 3 is disconnected", |status| status.members[2].http.is_none()).await;
-    let response = ask(&cluster.http(2), "POST", "/v1/leader/campaign", &[], "").json().to_string();
-    assert!(response.contains("no_quorum") && response.contains("3 are needed; start node 3"), "{response}");
-    cluster.http_client(&[2]).put("k", "v").await.unwrap();
-    assert_eq!(cluster.wait_until_up(2).await.ballot, before.ballot);
-}
-
 tests!(
     except_quepaxa: [
-        a_campaign_that_cannot_succeed_is_rejected_and_the_leader_stays,
         two_of_five_commit_and_a_later_leader_has_their_writes,
         neither_a_restart_nor_a_new_node_changes_the_write_quorum,
     ],

@@ -5,9 +5,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use etcd_proto::lock::lock_client::LockClient;
 use etcd_proto::lock::{LockRequest, UnlockRequest};
-use futures_util::future::join_all;
 use serde_json::{Value, json};
-use tonic::Status;
 
 use super::{Endpoint, PATIENT, base64};
 use crate::cli::Running;
@@ -94,42 +92,13 @@ async fn a_lease_has_its_full_time_after_a_restart(engine: &'static str) {
     cluster.assert_same_tables().await;
 }
 
-pub async fn lock(node: Endpoint, lease: u64) -> Bytes {
-    try_lock(node, lease).await.unwrap()
-}
-
-pub async fn try_lock(node: Endpoint, lease: u64) -> Result<Bytes, Status> {
+async fn lock(node: Endpoint, lease: u64) -> Bytes {
     let request = LockRequest { name: "n".into(), lease: lease.cast_signed() };
-    Ok(node.grpc(LockClient::with_origin).lock(request).await?.into_inner().key)
+    node.grpc(LockClient::with_origin).lock(request).await.unwrap().into_inner().key
 }
 
 async fn unlock(node: Endpoint, key: Bytes) {
     node.grpc(LockClient::with_origin).unlock(UnlockRequest { key }).await.unwrap();
-}
-
-async fn a_lock_excludes_clients_of_all_nodes_and_forgets_one_that_gives_up(engine: &'static str) {
-    let cluster = start(engine).await;
-    let first = cluster.etcd(1);
-    first.put("counter", "").await.unwrap();
-    join_all((1..=6).map(async |lease| {
-        let node = cluster.etcd(lease % 3 + 1);
-        grant(node, lease, LONG_S);
-        for _ in 0..4 {
-            let key = lock(node, lease).await;
-            let count = node.get("counter").await.unwrap().unwrap().value.len();
-            node.put("counter", &"+".repeat(count + 1)).await.unwrap();
-            unlock(node, key).await;
-        }
-    }))
-    .await;
-    assert_eq!(first.get("counter").await.unwrap().unwrap().value.len(), 24);
-
-    lock(first, 1).await;
-    tokio::select! {
-        _ = lock(cluster.etcd(2), 2) => panic!("two clients hold the lock"),
-        () = wait_for_key(first, "n/2", true) => {}
-    }
-    wait_for_key(first, "n/2", false).await;
 }
 
 async fn etcdctl_shares_locks_and_elections_with_the_services(engine: &'static str) {
@@ -188,7 +157,6 @@ tests!(
     each_engine: [
         a_lease_renewed_at_a_follower_expires_under_a_leader_without_the_api,
         a_lease_has_its_full_time_after_a_restart,
-        a_lock_excludes_clients_of_all_nodes_and_forgets_one_that_gives_up,
     ],
     paxos: [a_user_needs_roles_on_all_keys_of_a_lease],
 );

@@ -1,4 +1,4 @@
-//! Leases, locks and watches while a node is partitioned, and after it has caught up.
+//! Leases and watches after a node has caught up by a snapshot.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tonic::Status;
 
-use super::leases::{LONG_S, attach, grant, lock, remaining_s, try_lock, wait_for_key};
+use super::leases::{LONG_S, attach, grant, remaining_s, wait_for_key};
 use super::watch::Watch;
 use super::{Endpoint, PATIENT, base64};
 use crate::harness::{Cluster, TIMEOUT, wait_for};
@@ -73,37 +73,6 @@ impl RenewedLease {
         drop(self.stop);
         self.task.await.unwrap() + Duration::from_secs(TTL_S)
     }
-}
-
-/// The election timeout is longer than the leases, so the old leader still leads when both expire by its clock.
-async fn a_leader_that_is_cut_off_renews_no_lease_ends_none_and_grants_no_lock(engine: &'static str) {
-    let cluster = start(engine).await;
-    let leader = cluster.leader().await;
-    let others = cluster.others(leader);
-    let (old, other) = (cluster.etcd(leader), cluster.etcd(others[0]));
-    let (holder_lease, waiter_lease) = (RenewedLease::grant(old, 1), RenewedLease::grant(other, 2));
-    lock(old, 1).await;
-    let waiter = tokio::spawn(async move { (lock(other, 2).await, Instant::now()) });
-    wait_for_key(old, "n/2", true).await;
-
-    let held_until = holder_lease.stop().await;
-    set_cut_off(&cluster, leader, true);
-    let (late_renewal, late_lock) = (tokio::spawn(renew(old, 1)), tokio::spawn(try_lock(old, 1)));
-    cluster.elect_one_of(&others).await;
-    let (key, locked_at) = timeout(TIMEOUT, waiter).await.unwrap().unwrap();
-    assert_eq!(key, "n/2");
-    assert!(locked_at >= held_until, "two clients held the lock for {:?}", held_until - locked_at);
-
-    set_cut_off(&cluster, leader, false);
-    let (renewal, second_lock) = (late_renewal.await.unwrap(), late_lock.await.unwrap());
-    assert!(matches!(renewal, Ok(0) | Err(_)) && second_lock.is_err(), "{renewal:?}, {second_lock:?}");
-    for node in [old, other] {
-        assert_eq!(remaining_s(node, 1).await, -1.0);
-        assert_eq!(node.get("n/1").await.unwrap(), None);
-        assert_eq!(node.get("n/2").await.unwrap().unwrap().lease, 2);
-    }
-    waiter_lease.stop().await;
-    cluster.assert_same_tables().await;
 }
 
 /// Partitions the leader, and returns the next one, which has no messages on their way to it.
@@ -186,7 +155,6 @@ async fn a_node_that_leads_after_a_snapshot_has_the_leases_the_compaction_and_th
 
 tests!(
     each_engine: [
-        a_leader_that_is_cut_off_renews_no_lease_ends_none_and_grants_no_lock,
         a_node_that_leads_after_a_snapshot_has_the_leases_the_compaction_and_the_events,
     ],
 );

@@ -3,15 +3,11 @@
 use std::time::Duration;
 
 use consensus_api::NodeId;
-use kv_client::{HttpError, ReadOptions, WriteOptions};
+use kv_client::ReadOptions;
 use runtime::time::sleep;
 use service_simulator::Cluster;
 
-use crate::{SECOND, http, start};
-
-async fn put(cluster: &Cluster, node: NodeId, value: &'static str) -> Result<(), HttpError> {
-    http(cluster, &[node]).put(b"k", value.into(), WriteOptions::default()).await.map(drop)
-}
+use crate::{SECOND, http, put, start};
 
 /// The isolated node holds more writes than the others commit, so their entries do not displace all of them.
 async fn check_old_writes_are_gone(cluster: &Cluster, isolated: NodeId, other: NodeId) {

@@ -5,10 +5,10 @@ use std::time::Duration;
 use consensus_api::NodeId;
 use kv_client::http::WriteOptions;
 use runtime::time::{Instant, sleep};
+use service_simulator::Cluster;
 use service_simulator::peers::Path;
-use service_simulator::{Cluster, Costs};
 
-use crate::{SECOND, http, start};
+use crate::{SECOND, http, start, with_flag};
 
 const MS: Duration = Duration::from_millis(1);
 const ROUNDS: usize = 8;
@@ -33,10 +33,6 @@ async fn pauses(cluster: &Cluster, stop: fn(&Cluster, NodeId)) -> Vec<Duration> 
     pauses.sort();
     println!("{pauses:?}");
     pauses
-}
-
-fn with_flag(engine: &str, flag: &str) -> Cluster {
-    Cluster::new(vec![vec![format!("--engine={engine}"), flag.to_owned()]; 3], 3, &Costs::typical()).unwrap()
 }
 
 async fn a_crashed_leader_is_replaced_within_milliseconds(engine: &str) {
@@ -96,6 +92,25 @@ fn an_idle_client_reconnects_as_soon_as_it_has_a_request_or_a_watch() {
         watcher.watch("k", None).await.unwrap();
         assert!(since.elapsed() < 50 * MS, "{:?}", since.elapsed());
     });
+}
+
+/// The followers serve at once, so the clients must not wait until the leader steps down.
+#[test]
+fn requests_and_watches_leave_an_isolated_quepaxa_leader_after_a_missed_heartbeat() {
+    for seed in 0..10 {
+        runtime::simulation::run(seed, async {
+            let (cluster, [leader, ..]) = start("quepaxa").await;
+            let client = cluster.client().connect().await.unwrap();
+            client.put("k", "before").await.unwrap();
+            let mut watch = client.watch("k", None).await.unwrap();
+            sleep(SECOND + 5 * seed as u32 * MS).await;
+            cluster.isolate(&[leader]);
+            let since = Instant::now();
+            client.put("k", "after").await.unwrap();
+            watch.next().await.unwrap().unwrap();
+            assert!(since.elapsed() < 100 * MS, "seed {seed}: {:?}", since.elapsed());
+        });
+    }
 }
 
 with_each_engine!(

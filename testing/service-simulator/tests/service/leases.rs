@@ -6,15 +6,15 @@ use etcd_proto::{
     LeaseTimeToLiveResponse,
 };
 use futures_util::FutureExt;
-use kv_cli::grpc::{Channel, Method};
+use kv_cli::grpc::Method;
 use kv_client::protocol::ErrorCode;
 use kv_client::{HttpSession, ReadOptions};
 use runtime::simulation::spawn_local;
 use runtime::time::{Instant, sleep};
+use service_simulator::Cluster;
 use service_simulator::peers::Path;
-use service_simulator::{Cluster, Port};
 
-use crate::{SECOND, TIMEOUT, http, start, until};
+use crate::{SECOND, TIMEOUT, etcd, http, start, until};
 
 /// Renews the session until it has ended.
 async fn keep_alive(session: HttpSession) {
@@ -37,10 +37,6 @@ async fn sessions_that_are_kept_alive_survive_a_pause_of_a_single_node(engine: &
     until(async || open().await.iter().all(|session| session.session != abandoned)).await;
     assert!(kept.into_iter().all(|task| task.now_or_never().is_none()));
     assert_eq!(open().await.len(), 20);
-}
-
-async fn etcd(cluster: &Cluster, id: NodeId) -> Channel {
-    Channel::connect(&cluster.address(id, Port::Etcd), 0).await.unwrap()
 }
 
 async fn grant(cluster: &Cluster, id: NodeId) {

@@ -20,18 +20,23 @@ macro_rules! with_each_engine {
 
 mod deadlines;
 mod failover;
+mod hedging;
 mod leases;
+mod locks;
 mod members;
+mod quorums;
 mod seeds;
+mod slow_disks;
 mod slow_leader;
 mod watches;
 
 use std::time::Duration;
 
 use consensus_api::NodeId;
-use kv_client::HttpClient;
+use kv_cli::grpc::Channel;
+use kv_client::{HttpClient, HttpError, ReadOptions, WriteOptions};
 use runtime::time::sleep;
-use service_simulator::{Cluster, Port};
+use service_simulator::{Cluster, Costs, Port};
 
 const SECOND: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,6 +48,11 @@ async fn start(engine: &str) -> (Cluster, [NodeId; 3]) {
     (cluster, ids)
 }
 
+/// Starts three nodes with one further flag.
+fn with_flag(engine: &str, flag: &str) -> Cluster {
+    Cluster::new(vec![vec![format!("--engine={engine}"), flag.to_owned()]; 3], 3, &Costs::typical()).unwrap()
+}
+
 async fn leader_first(cluster: &Cluster) -> [NodeId; 3] {
     let leader = cluster.wait_for_leader().await.unwrap();
     [2, 0, 1].map(|step| NodeId((leader.0 + step) % 3 + 1))
@@ -50,6 +60,25 @@ async fn leader_first(cluster: &Cluster) -> [NodeId; 3] {
 
 fn http(cluster: &Cluster, ids: &[NodeId]) -> HttpClient {
     HttpClient::new(ids.iter().map(|id| cluster.address(*id, Port::Http))).unwrap()
+}
+
+async fn etcd(cluster: &Cluster, id: NodeId) -> Channel {
+    Channel::connect(&cluster.address(id, Port::Etcd), 0).await.unwrap()
+}
+
+/// Writes the key `k` over HTTP.
+async fn put(cluster: &Cluster, id: NodeId, value: &str) -> Result<(), HttpError> {
+    http(cluster, &[id]).put(b"k", value.to_owned().into(), WriteOptions::default()).await.map(drop)
+}
+
+/// Reads the key `k` over HTTP.
+async fn get(cluster: &Cluster, id: NodeId) -> Result<String, HttpError> {
+    let item = http(cluster, &[id]).get(b"k", ReadOptions::default()).await?.unwrap();
+    Ok(String::from_utf8_lossy(&item.value).into_owned())
+}
+
+async fn readiness(cluster: &Cluster, id: NodeId) -> Result<serde_json::Value, HttpError> {
+    http(cluster, &[id]).call(hyper::Method::GET, "/health/ready", None::<&()>, SECOND / 50).await
 }
 
 async fn until(holds: impl AsyncFn() -> bool) {

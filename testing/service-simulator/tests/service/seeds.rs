@@ -39,6 +39,16 @@ fn clients_behind_a_balancer_leave_a_partitioned_node() {
     pass("raft", 10388..10389);
 }
 
+#[test]
+fn retries_do_not_return_to_a_node_whose_disk_hangs() {
+    pass("paxos", 32085..32086);
+}
+
+#[test]
+fn idle_clients_follow_members_that_all_move_within_seconds() {
+    pass("quepaxa", 52409..52410);
+}
+
 mod long {
     #[test]
     #[ignore = "long"]
