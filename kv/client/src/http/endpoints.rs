@@ -84,6 +84,7 @@ pub(crate) enum NoResponse {
 #[derive(Clone, Debug)]
 pub(crate) struct Endpoints {
     client: Client<Connector, Full<Bytes>>,
+    connector: Connector,
     endpoints: Arc<[Endpoint]>,
     /// The index of the endpoint that responded last. It is tried first.
     preferred: Arc<AtomicUsize>,
@@ -106,14 +107,16 @@ impl Endpoints {
         if endpoints.is_empty() {
             return Err(HttpError::Endpoint { endpoint: String::new(), reason: "the list is empty".into() });
         }
+        let connector = Connector::new(tls);
         let client = Client::builder(HyperRuntime)
             .pool_timer(HyperRuntime)
             .pool_idle_timeout(IDLE_TIMEOUT)
             .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
-            .build(Connector::new(tls));
+            .build(connector.clone());
         let liveness = Arc::new(Liveness::new(endpoints.len()));
         Ok(Endpoints {
             client,
+            connector,
             endpoints: endpoints.into(),
             preferred: Arc::default(),
             liveness,
@@ -121,6 +124,12 @@ impl Endpoints {
             ticket: Arc::default(),
             credentials: None,
         })
+    }
+
+    /// Returns the same endpoints with a new connection for each request.
+    pub(crate) fn without_pool(&self) -> Endpoints {
+        let client = Client::builder(HyperRuntime).pool_max_idle_per_host(0).build(self.connector.clone());
+        Endpoints { client, ..self.clone() }
     }
 
     /// Tries endpoints until one responds or the timeout expires.

@@ -49,6 +49,11 @@ fn idle_clients_follow_members_that_all_move_within_seconds() {
     pass("quepaxa", 52409..52410);
 }
 
+#[test]
+fn an_http_watch_does_not_resume_on_an_idle_connection_to_a_vanished_host() {
+    pass("quepaxa", 53121..53122);
+}
+
 mod long {
     #[test]
     #[ignore = "long"]
