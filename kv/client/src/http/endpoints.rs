@@ -57,6 +57,8 @@ use crate::tls::ClientTls;
 
 /// The delay before all endpoints are tried again.
 pub(crate) const ROUND_BACKOFF: Backoff = Backoff { min: Duration::from_millis(20), max: Duration::from_secs(1) };
+/// When the attempts to open a stream through a load balancer begin, as long as none has ended.
+const BALANCER_DELAYS_MS: [u64; 6] = [0, 500, 1000, 1500, 2500, 4000];
 /// The maximum size of a response body.
 const RESPONSE_BYTES_MAX: usize = 32 << 20;
 /// The shortest time to wait for one endpoint while others could be tried.
@@ -126,10 +128,18 @@ impl Endpoints {
         })
     }
 
-    /// Returns the same endpoints with a new connection for each request.
-    pub(crate) fn without_pool(&self) -> Endpoints {
+    /// Works like `open` on new connections. A single endpoint may be a load balancer, behind which no probe shows a failed
+    /// node: an idle connection may lead to a host that has vanished, and a new connection to a paused node.
+    pub(crate) async fn open_hedged(&self, call: &Call) -> Result<(String, Incoming), HttpError> {
         let client = Client::builder(HyperRuntime).pool_max_idle_per_host(0).build(self.connector.clone());
-        Endpoints { client, ..self.clone() }
+        let (unpooled, mut attempts) = (&Endpoints { client, ..self.clone() }, Vec::new());
+        for &delay_ms in if self.endpoints.len() == 1 { &BALANCER_DELAYS_MS[..] } else { &[0] } {
+            attempts.push(Box::pin(async move {
+                runtime::time::sleep(Duration::from_millis(delay_ms)).await;
+                unpooled.open(call).await
+            }));
+        }
+        futures_util::future::select_all(attempts).await.0
     }
 
     /// Tries endpoints until one responds or the timeout expires.

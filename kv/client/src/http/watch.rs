@@ -161,8 +161,7 @@ impl Watch {
         if let Some(position) = self.position {
             call.headers.push((LAST_EVENT_ID_HEADER, position.to_string()));
         }
-        // Behind a load balancer, an idle connection may lead to a host that has vanished, and no probe would show that.
-        let (endpoint, body) = self.client.endpoints.without_pool().open(&call).await?;
+        let (endpoint, body) = self.client.endpoints.open_hedged(&call).await?;
         let body = BodyDataStream::new(body).map_err(to_io as fn(hyper::Error) -> io::Error);
         let lines = FramedRead::new(StreamReader::new(body), LinesCodec::new_with_max_length(LINE_BYTES_MAX));
         Ok(Events {

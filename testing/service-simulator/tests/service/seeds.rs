@@ -50,7 +50,8 @@ fn idle_clients_follow_members_that_all_move_within_seconds() {
 }
 
 #[test]
-fn an_http_watch_does_not_resume_on_an_idle_connection_to_a_vanished_host() {
+fn an_http_watch_behind_a_balancer_gets_past_a_paused_node_and_a_vanished_host() {
+    pass("raft", 54066..54067);
     pass("quepaxa", 53121..53122);
 }
 
