@@ -41,6 +41,9 @@ use crate::wire::{ClientRequest, FRAME_REQUESTS_MAX, Failure, Request, Requests,
 pub(super) const RETRY_BACKOFF: Backoff = Backoff { min: Duration::from_millis(10), max: Duration::from_millis(500) };
 /// A request with less time left than this is not sent again.
 const RETRY_TIME_MIN: Duration = Duration::from_millis(50);
+/// How long a retry waits for attempts to leave a node that refuses requests. A node whose disk hangs would keep the retry
+/// for seconds before it refuses it again.
+const RETRY_HOLD_MAX: Duration = Duration::from_millis(250);
 /// How long a node may take to open or renew a session.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(4);
 /// The target size of a frame. A single request may be larger.
@@ -106,7 +109,7 @@ pub(super) struct RequestTracker<W> {
     /// Writes that wait until the session is open and has a free number.
     unnumbered: VecDeque<u64>,
     retries: BTreeSet<(Instant, u64)>,
-    retries_held_until: Option<Instant>,
+    retries_held_since: Option<Instant>,
     /// The deadlines in ascending order. A completed request stays here until [`RequestTracker::tick`] removes it.
     deadlines: VecDeque<(Instant, u64)>,
     /// The number of outstanding requests on each link.
@@ -131,7 +134,7 @@ impl<W: Waiter> RequestTracker<W> {
             ready: VecDeque::new(),
             unnumbered: VecDeque::new(),
             retries: BTreeSet::new(),
-            retries_held_until: None,
+            retries_held_since: None,
             deadlines: VecDeque::new(),
             in_flight: IdMap::default(),
             session: Session::new(),
@@ -189,13 +192,15 @@ impl<W: Waiter> RequestTracker<W> {
         [retry, deadline, self.session.next_wakeup()].into_iter().flatten().min()
     }
 
-    /// Delays all retries until this time, or with `None` ends that delay.
-    pub(super) fn hold_retries(&mut self, until: Option<Instant>) {
-        self.retries_held_until = until;
+    /// Delays the retries for an attempt that has begun at this time, or with `None` ends that delay. However many attempts
+    /// follow each other, no retry is delayed by more than [`RETRY_HOLD_MAX`].
+    pub(super) fn hold_retries(&mut self, since: Option<Instant>) {
+        self.retries_held_since = since;
     }
 
     fn next_retry(&self) -> Option<(Instant, u64)> {
-        self.retries.first().map(|&(at, id)| (at.max(self.retries_held_until.unwrap_or(at)), id))
+        let &(at, id) = self.retries.first()?;
+        Some((self.retries_held_since.map_or(at, |since| at.max(since.min(at) + RETRY_HOLD_MAX)), id))
     }
 
     /// Fails requests whose deadline has passed, queues retries whose delay has elapsed, and renews or replaces the

@@ -568,3 +568,17 @@ fn deadlines_of_completed_requests_do_not_accumulate_behind_a_slow_request() {
     }
     assert!(harness.tracker.stored_deadlines() < 100);
 }
+
+#[test]
+fn attempts_to_leave_a_node_delay_a_retry_only_once() {
+    let mut harness = Harness::open();
+    harness.write(1);
+    let (id, _) = harness.frame(1).remove(0);
+    harness.respond(1, id, rejected(ErrorCode::NoQuorum));
+    let attempts = (1..=20).find(|_| {
+        harness.tracker.hold_retries(Some(harness.now));
+        harness.advance(Duration::from_millis(100));
+        !harness.frame(1).is_empty()
+    });
+    assert_eq!(attempts, Some(3));
+}

@@ -37,9 +37,6 @@ const IDLE_DELAY_MIN_MS: u64 = 100;
 const IDLE_DELAY_SPREAD_MS: u64 = 4900;
 /// Without any connection, the client learns no addresses. If all members moved meanwhile, it would never find them.
 const DISCONNECTED_SPREAD_MS: u64 = 900;
-/// How long retries wait for an attempt to leave a node that refuses requests. A node whose disk hangs would keep them for
-/// seconds before it refuses them again.
-const RETRY_HOLD_MAX: Duration = Duration::from_millis(250);
 /// The maximum number of links that drain at a time.
 const DRAINING_MAX: usize = 4;
 
@@ -189,7 +186,7 @@ impl Driver {
         tracing::debug!(?reason, addresses = ?groups, "connecting");
         let task = runtime::spawn(dial_in_turn(dialer, groups, cluster, delay)).abort_on_drop();
         self.first_id_after_dial = self.tracker.next_id();
-        self.tracker.hold_retries((reason == Reason::Refusing).then_some(now + RETRY_HOLD_MAX));
+        self.tracker.hold_retries((reason == Reason::Refusing).then_some(now));
         self.attempt = Some(Attempt { reason, task });
         None
     }
