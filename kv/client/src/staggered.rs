@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::select_all;
 use futures_util::stream::FuturesUnordered;
 use runtime::time::sleep;
 
@@ -31,4 +32,18 @@ pub(crate) async fn first_success<T, E>(
             () = sleep(delay), if waiting.len() > 0 => {}
         }
     }
+}
+
+/// Starts a copy of the attempt after each of these delays, and returns the first outcome. A load balancer may lead an
+/// attempt to a node that hangs, and the next attempt to another node.
+pub(crate) async fn hedge<F: Future>(delays_ms: &[u64], attempt: impl Fn() -> F) -> F::Output {
+    let mut copies = Vec::new();
+    for &delay_ms in delays_ms {
+        let copy = attempt();
+        copies.push(Box::pin(async move {
+            sleep(Duration::from_millis(delay_ms)).await;
+            copy.await
+        }));
+    }
+    select_all(copies).await.0
 }

@@ -37,7 +37,7 @@ const STEP_TIMEOUT_MAX: Duration = Duration::from_secs(10);
 /// The time between attempts at different nodes.
 const NODE_DELAY: Duration = Duration::from_millis(50);
 
-/// When the handshakes with a load balancer begin, as long as none has ended. It may have chosen a node that hangs.
+/// When the handshakes with a load balancer begin, as long as none has ended.
 const BALANCER_DELAYS_MS: [u64; 5] = [0, 150, 300, 600, 1200];
 /// The minimum time limit for hellos with credentials: the node may hash a password, and ask the leader.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -178,14 +178,7 @@ impl Dialer {
         if !is_balancer {
             return self.connect(connector, address, target).await;
         }
-        let target = &target;
-        let attempts = BALANCER_DELAYS_MS.map(|delay_ms| {
-            Box::pin(async move {
-                runtime::time::sleep(Duration::from_millis(delay_ms)).await;
-                self.connect(connector, address, target.clone()).await
-            })
-        });
-        futures_util::future::select_all(attempts).await.0
+        staggered::hedge(&BALANCER_DELAYS_MS, || self.connect(connector, address, target.clone())).await
     }
 
     async fn connect(&self, connector: &TlsConnector, address: &str, target: Target) -> Result<Connected, DialError> {

@@ -53,6 +53,7 @@ use crate::backoff::Backoff;
 use crate::error::HttpError;
 use crate::protocol::{ErrorCode, TIMEOUT_HEADER};
 use crate::retry_budget::RetryBudget;
+use crate::staggered;
 use crate::tls::ClientTls;
 
 /// The delay before all endpoints are tried again.
@@ -132,14 +133,9 @@ impl Endpoints {
     /// node: an idle connection may lead to a host that has vanished, and a new connection to a paused node.
     pub(crate) async fn open_hedged(&self, call: &Call) -> Result<(String, Incoming), HttpError> {
         let client = Client::builder(HyperRuntime).pool_max_idle_per_host(0).build(self.connector.clone());
-        let (unpooled, mut attempts) = (&Endpoints { client, ..self.clone() }, Vec::new());
-        for &delay_ms in if self.endpoints.len() == 1 { &BALANCER_DELAYS_MS[..] } else { &[0] } {
-            attempts.push(Box::pin(async move {
-                runtime::time::sleep(Duration::from_millis(delay_ms)).await;
-                unpooled.open(call).await
-            }));
-        }
-        futures_util::future::select_all(attempts).await.0
+        let unpooled = Endpoints { client, ..self.clone() };
+        let delays_ms = if self.endpoints.len() == 1 { &BALANCER_DELAYS_MS[..] } else { &[0] };
+        staggered::hedge(delays_ms, || unpooled.open(call)).await
     }
 
     /// Tries endpoints until one responds or the timeout expires.
