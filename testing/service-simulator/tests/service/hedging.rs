@@ -7,13 +7,13 @@ use kv_client::WriteOptions;
 use runtime::time::Instant;
 use service_simulator::Port;
 
-use crate::{SECOND, get, http, leader_first, start, with_flag};
+use crate::{SECOND, assert_same_tables, get, http, leader_first, start, with_flag};
 
 /// The client has no session, so it does not repeat an append.
 #[test]
 fn writes_and_reads_at_a_follower_do_not_wait_for_a_dead_leader() {
     runtime::simulation::run(1, async {
-        let (cluster, [leader, follower, _]) = start("quepaxa").await;
+        let (cluster, [leader, follower, other]) = start("quepaxa").await;
         for number in 1..=40 {
             if number == 10 {
                 cluster.power_off(leader);
@@ -23,6 +23,7 @@ fn writes_and_reads_at_a_follower_do_not_wait_for_a_dead_leader() {
             assert_eq!(get(&cluster, follower).await.unwrap(), "x".repeat(number));
             assert!(since.elapsed() < SECOND / 4, "{:?}", since.elapsed());
         }
+        assert_same_tables(&cluster, &[follower, other]).await;
     });
 }
 
@@ -43,5 +44,6 @@ fn the_pipelined_appends_of_a_session_at_a_follower_are_applied_once() {
         });
         assert!(BTreeSet::from_iter(join_all(tasks).await.concat()).into_iter().eq(1..=1000));
         assert_eq!(client.get("k").await.unwrap().unwrap().version, 1000);
+        assert_same_tables(&cluster, &cluster.ids()).await;
     });
 }

@@ -10,7 +10,7 @@ use runtime::time::{Instant, sleep};
 use serde_json::{Value, json};
 use service_simulator::{Cluster, Port};
 
-use crate::{SECOND, etcd, get, put, start, until, with_flag};
+use crate::{SECOND, assert_same_tables, etcd, get, put, start, until, with_flag};
 
 async fn call(cluster: &Cluster, id: NodeId, path: &str, body: Value) -> Result<Value, HttpError> {
     let client = HttpClient::new([cluster.address(id, Port::Etcd)])?;
@@ -91,6 +91,7 @@ async fn a_leader_that_is_cut_off_renews_no_lease_ends_none_and_grants_no_lock(e
         () = until(async || !renews(cluster, other, 2).await) => panic!("the waiter's lease was not renewed"),
         () = checks => {}
     }
+    assert_same_tables(cluster, &cluster.ids()).await;
 }
 
 with_each_engine!(

@@ -32,7 +32,8 @@ mod watches;
 
 use std::time::Duration;
 
-use consensus_api::NodeId;
+use consensus_api::{NodeId, ReplicatedLog};
+use futures_util::future::join_all;
 use kv_cli::grpc::Channel;
 use kv_client::{HttpClient, HttpError, ReadOptions, WriteOptions};
 use runtime::time::sleep;
@@ -85,4 +86,17 @@ async fn until(holds: impl AsyncFn() -> bool) {
     while !holds().await {
         sleep(SECOND / 20).await;
     }
+}
+
+/// Waits until these nodes have applied the same entries, and compares their tables.
+async fn assert_same_tables(cluster: &Cluster, ids: &[NodeId]) {
+    let digest = async |id: &NodeId| cluster.node(*id).unwrap().replica().digest().await.unwrap();
+    for _ in 0..100 {
+        let digests = join_all(ids.iter().map(digest)).await;
+        if digests.iter().all(|(index, _)| *index == digests[0].0) {
+            return assert_eq!(digests, vec![digests[0]; ids.len()]);
+        }
+        sleep(SECOND / 20).await;
+    }
+    panic!("the nodes do not reach the same index");
 }
