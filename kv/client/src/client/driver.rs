@@ -257,7 +257,12 @@ impl Driver {
     fn on_message(&mut self, link: LinkId, message: ServerMessage) {
         let now = Instant::now();
         let is_active = self.active.as_ref().is_some_and(|active| active.id == link);
-        if let Some(sender) = self.active.iter_mut().chain(&mut self.draining).find(|known| known.id == link) {
+        // A former leader whose disk hangs fails one request after the other. If that counted as progress, its link would
+        // drain until the last request has timed out.
+        let has_only_failures = matches!(&message, ServerMessage::Responses(responses)
+            if responses.iter().all(|it| matches!(it.response, Response::Failed(_))));
+        let draining = self.draining.iter_mut().filter(|_| !has_only_failures);
+        if let Some(sender) = self.active.iter_mut().chain(draining).find(|known| known.id == link) {
             sender.liveness.on_message(&message, now);
         }
         match message {
