@@ -64,6 +64,8 @@ struct InFlight {
     since: Instant,
     /// The load in flight right after the proposal was admitted.
     load: Load,
+    /// [`State::written_bytes`] at that time.
+    written_before: usize,
 }
 
 /// How a proposal has left the window.
@@ -87,6 +89,8 @@ struct State {
     in_flight: BTreeMap<u64, InFlight>,
     in_flight_bytes: usize,
     in_flight_commands: usize,
+    /// The size of all completed writes of the log. It wraps around.
+    written_bytes: usize,
     waiting: BTreeMap<u64, (Proposal, oneshot::Sender<()>)>,
     /// The flow and the number of each waiting proposal.
     by_flow: BTreeSet<(u64, u64)>,
@@ -143,7 +147,9 @@ impl AdmissionControl {
 
     /// Records a completed write of this node's log.
     pub(crate) fn on_write(&self, bytes: usize, duration: Duration) {
-        self.0.lock().window.sync_time.on_write(bytes, duration);
+        let mut state = self.0.lock();
+        state.written_bytes = state.written_bytes.wrapping_add(bytes);
+        state.window.sync_time.on_write(bytes, duration);
     }
 
     pub(crate) fn batch_commands_max(&self) -> usize {
@@ -203,7 +209,7 @@ impl State {
         self.in_flight_bytes += proposal.bytes;
         self.in_flight_commands += proposal.commands;
         let load = Load { proposals: self.in_flight_commands, bytes: self.in_flight_bytes };
-        self.in_flight.insert(number, InFlight { proposal, since: now, load });
+        self.in_flight.insert(number, InFlight { proposal, since: now, load, written_before: self.written_bytes });
     }
 
     fn dequeue(&mut self, number: u64) -> Option<(Proposal, oneshot::Sender<()>)> {
@@ -234,13 +240,15 @@ impl State {
         }
     }
 
-    fn correct_window(&mut self, &InFlight { proposal, since, load }: &InFlight, ending: Ending, now: Instant) {
+    fn correct_window(&mut self, ended: &InFlight, ending: Ending, now: Instant) {
+        let InFlight { proposal, since, load, written_before } = *ended;
         let timeout = proposal.timeout.max(self.longest_timeout(now));
         let delay = now - since;
         match ending {
             Ending::Applied { entries, members } => {
                 self.last_applied_since = Some(since);
-                self.window.on_applied(Sample { load, entries, delay }, timeout, members.max(1));
+                let other_bytes = self.written_bytes.wrapping_sub(written_before).saturating_sub(load.bytes);
+                self.window.on_applied(Sample { load, entries, other_bytes, delay }, timeout, members.max(1));
             }
             Ending::Abandoned => {
                 // A caller may be less patient than its timeout says, and have spent its time in the queue.

@@ -19,10 +19,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use consensus_api::Role;
 use consensus_api::{
     AppliedMembership, Engine, EngineName, EngineSet, EngineStatus, Input, LogId, LogIndex, LogRead, Membership,
-    MonoTime, NodeId, Outgoing, ReadMode, Record, Rejected, Rejection, RequestId, RoleChange, SendSnapshot,
+    MonoTime, NodeId, Outgoing, ReadMode, Record, Rejected, Rejection, RequestId, Role, RoleChange, SendSnapshot,
     SharedEntry, Transport, Write, WriteId, codec,
 };
 use parking_lot::Mutex;

@@ -83,11 +83,11 @@ fn a_node_with_far_less_than_its_share_grows_although_its_proposals_are_late() {
         let (mut window, load) = (Window::default(), Load { proposals, bytes: 100 * proposals });
 
         window.on_applied(
-            Sample { load: Load { proposals: 64, bytes: 6400 }, entries: 1, delay: MILLISECOND },
+            Sample { load: Load { proposals: 64, bytes: 6400 }, entries: 1, other_bytes: 0, delay: MILLISECOND },
             TIMEOUT,
             3,
         );
-        window.on_applied(Sample { load, entries: 12, delay: 600 * MILLISECOND }, TIMEOUT, 3);
+        window.on_applied(Sample { load, entries: 12, other_bytes: 0, delay: 600 * MILLISECOND }, TIMEOUT, 3);
         window.limit.proposals
     };
     assert_eq!([1, 2, 4, 9].map(window_after), [2, 3, 1, 2]);
@@ -129,4 +129,15 @@ fn impatient_callers_do_not_crowd_out_patient_callers_on_slow_disks() {
         join_all((0..1000).map(&call)).await
     });
     assert_eq!(served.into_iter().filter(|patience| *patience == Some(TIMEOUT)).count(), 50);
+}
+
+#[test]
+fn the_entries_of_other_nodes_on_a_busy_disk_do_not_raise_the_base_delay() {
+    let target_ms = |other_bytes| {
+        let (mut window, load) = (Window::default(), Load { proposals: 1, bytes: 1000 });
+        window.sync_time.on_write(10_000, 1000 * MILLISECOND);
+        window.on_applied(Sample { load, entries: 1, other_bytes, delay: 1000 * MILLISECOND }, TIMEOUT, 3);
+        window.target().as_millis()
+    };
+    assert_eq!([9000, 0].map(target_ms), [350, 2150]);
 }

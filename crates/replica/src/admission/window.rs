@@ -48,6 +48,8 @@ pub(super) struct Sample {
     pub(super) load: Load,
     /// The entries of all nodes that were applied meanwhile, with the proposal's own entry.
     pub(super) entries: u64,
+    /// The bytes that this node's disk has written meanwhile, beyond `load`.
+    pub(super) other_bytes: usize,
     pub(super) delay: Duration,
 }
 
@@ -149,9 +151,10 @@ impl Window {
     /// because the disks have become slow. A smaller window would then only lose throughput.
     ///
     /// An overloaded node believes only a minimal load. Each outlier would otherwise double its target, and the longer queue
-    /// would hide the true base delay from then on.
+    /// would hide the true base delay from then on. For the same reason, the time that the disk has spent on other
+    /// entries never counts: `entries` misses those that share a sync with the proposal, but follow it in the log.
     fn update_base_delay(&mut self, sample: Sample, members: u64) {
-        let Sample { load, entries, delay } = sample;
+        let Sample { load, entries, other_bytes, delay } = sample;
         let is_light = 2 * load.proposals <= self.limit.proposals && 2 * load.bytes <= self.limit.bytes;
         self.light_samples = if is_light { self.light_samples.saturating_add(1) } else { 0 };
         let has_doubled = self.unqueued.is_none_or(|before| {
@@ -161,7 +164,10 @@ impl Window {
         let is_minimal = load.proposals == 1 && load.bytes >= self.limit.bytes && entries <= members;
         let has_risen =
             (has_doubled && self.light_samples >= LIGHT_SAMPLES_MIN) || (is_minimal && delay > self.target());
-        self.base_delay = if has_risen { delay } else { self.base_delay.min(delay) };
+        self.base_delay = self.base_delay.min(delay);
+        if has_risen {
+            self.base_delay = self.base_delay.max(delay.saturating_sub(self.sync_time.of_bytes(other_bytes)));
+        }
         if delay <= self.target() / 2 {
             self.unqueued = Some(sample);
         }

@@ -55,7 +55,20 @@ fn an_http_watch_behind_a_balancer_gets_past_a_paused_node_and_a_vanished_host()
     pass("quepaxa", 53121..53122);
 }
 
+#[test]
+fn requests_do_not_wait_at_a_former_leader_whose_disk_hangs() {
+    pass("raft", 81557..81558);
+}
+
 mod long {
+    #[test]
+    #[ignore = "long"]
+    fn a_queue_at_overloaded_disks_does_not_count_as_the_base_delay() {
+        for (engine, seed) in [("raft", 80334), ("quepaxa", 80654), ("quepaxa", 80782), ("raft", 81246)] {
+            super::pass(engine, seed..seed + 1);
+        }
+    }
+
     #[test]
     #[ignore = "long"]
     fn no_client_starves_at_a_node_with_a_small_window_or_a_congested_link() {
