@@ -98,7 +98,7 @@ Explore and measure:
 Further checks of every commit (.ci/run runs them all):
   make check         run only the tests that need no RocksDB
   make test-long     run many seeds, the model checker, and faults at every step
-  make mutants       check that the tests find known bugs [FLAGS=--update-seeds]
+  make mutants       check that the tests find known bugs [FLAGS=--changed|--update-seeds]
   make spec          check the TLA+ specifications [QUICK=1] [SPEC=Raft]; also spec-traces, spec-mutants [TRACE_SEEDS=1..4]
   make portability   check the code with the minimum Rust, for macOS and aarch64 Linux
 

@@ -14,7 +14,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        targets: [sim spec, soak soak-long, fuzz, test-kubernetes test-upgrade test-embedding semver advisories]
+        targets: [mutants, sim spec, soak soak-long, fuzz, test-kubernetes test-upgrade test-embedding semver advisories]
     runs-on: ubuntu-24.04
     timeout-minutes: 240
     steps:

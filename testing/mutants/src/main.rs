@@ -7,6 +7,7 @@
 //! ```
 
 mod catalogue;
+mod checked;
 mod runner;
 mod seeds;
 mod source;
@@ -19,7 +20,8 @@ use cargo_metadata::MetadataCommand;
 use clap::Parser;
 
 use catalogue::Mutant;
-use runner::{Programs, Search};
+use checked::Digests;
+use runner::{Outcome, Programs, Search};
 use seeds::Seeds;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
@@ -29,7 +31,10 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>
 struct Arguments {
     /// Names of mutants [default: all]
     names: Vec<String>,
-    /// Store the seeds that have found the mutants in seeds.toml
+    /// Run only the mutants whose edited files, tests or entries in the catalogue differ from checked.toml
+    #[arg(long)]
+    changed: bool,
+    /// Store the seeds that have found the mutants in seeds.toml, and their inputs in checked.toml
     #[arg(long)]
     update_seeds: bool,
     /// Also print the results as a Markdown table
@@ -54,9 +59,12 @@ fn run(arguments: &Arguments) -> Result<ExitCode> {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let metadata = MetadataCommand::new().manifest_path(here.join("Cargo.toml")).no_deps().exec()?;
     let mutants = catalogue::read(&here.join("catalogue"))?;
-    let selected = select(arguments, &mutants)?;
+    let mut selected = select(arguments, &mutants)?;
     let seeds_file = here.join("seeds.toml");
     let mut seeds = Seeds::read(&seeds_file)?;
+    let checked_file = here.join("checked.toml");
+    let checked = Digests::read(&checked_file);
+    let current = Digests::of_source(metadata.workspace_root.as_ref(), &mutants)?;
 
     let target = metadata.target_directory.as_std_path();
     let copy = target.join("mutants/source");
@@ -65,13 +73,22 @@ fn run(arguments: &Arguments) -> Result<ExitCode> {
         println!("{}", runner::build_traces(&copy, target)?.display());
         return Ok(ExitCode::SUCCESS);
     }
+
+    selected.retain(|mutant| !arguments.changed || current.differ(&checked, mutant));
+    if selected.is_empty() {
+        println!("no mutant was run, because none has changed since it was found; `make mutants` runs all");
+        return Ok(ExitCode::SUCCESS);
+    }
     let searches: Vec<Search<'_>> = selected.into_iter().flat_map(runner::searches).collect();
     let programs = Programs::build(&copy, target, &searches)?;
     let outcomes = runner::run_all(&programs, &searches, &seeds);
+    assert_eq!(outcomes.len(), searches.len(), "a search has panicked");
 
     let new_seeds = seeds.update(&mutants, &outcomes);
     if arguments.update_seeds {
         seeds.write(&seeds_file)?;
+        let is_checked = |mutant: &&Mutant| is_found(mutant, &outcomes).unwrap_or(!current.differ(&checked, mutant));
+        current.write(mutants.iter().filter(is_checked), &checked_file)?;
     } else if new_seeds > 0 {
         println!(
             "{new_seeds} of the stored seeds missed; to save these searches, run: make mutants FLAGS=--update-seeds"
@@ -80,6 +97,16 @@ fn run(arguments: &Arguments) -> Result<ExitCode> {
     if arguments.table {
         println!("\n{}", table::table(&outcomes));
     }
+    Ok(report(&outcomes))
+}
+
+/// Returns whether every search has found the mutant, or `None` if it has not run.
+fn is_found(mutant: &Mutant, outcomes: &[Outcome<'_>]) -> Option<bool> {
+    let own = outcomes.iter().filter(|(search, _)| search.mutant.name == mutant.name);
+    own.map(|(_, outcome)| matches!(outcome, Ok(Some(_)))).min()
+}
+
+fn report(outcomes: &[Outcome<'_>]) -> ExitCode {
     let missed: Vec<String> = outcomes
         .iter()
         .filter(|(_, outcome)| !matches!(outcome, Ok(Some(_))))
@@ -87,7 +114,7 @@ fn run(arguments: &Arguments) -> Result<ExitCode> {
         .collect();
     if missed.is_empty() {
         println!("all {} found", outcomes.len());
-        return Ok(ExitCode::SUCCESS);
+        return ExitCode::SUCCESS;
     }
     eprintln!(
         "\n{} of {} not found: {}.\nEither a check has gone blind to the bug: restore it. Or the bug can no longer do harm \
@@ -96,7 +123,7 @@ fn run(arguments: &Arguments) -> Result<ExitCode> {
         outcomes.len(),
         missed.join("; ")
     );
-    Ok(ExitCode::FAILURE)
+    ExitCode::FAILURE
 }
 
 fn select<'a>(arguments: &Arguments, mutants: &'a [Mutant]) -> Result<Vec<&'a Mutant>> {

@@ -81,6 +81,9 @@ pub(crate) enum Found {
     Scenario(String),
 }
 
+/// A search, and what has found its mutant.
+pub(crate) type Outcome<'a> = (Search<'a>, Result<Option<Found>>);
+
 impl fmt::Display for Search<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let by = if self.by == By::Clients { ", by clients alone" } else { "" };
@@ -288,11 +291,7 @@ fn first_failure(mut simulator: Command, mutant: &str) -> Result<Option<(u64, St
 }
 
 /// Runs all searches, one per core at a time. Prints each result when it is known, and returns them in order.
-pub(crate) fn run_all<'a>(
-    programs: &Programs,
-    searches: &[Search<'a>],
-    seeds: &Seeds,
-) -> Vec<(Search<'a>, Result<Option<Found>>)> {
+pub(crate) fn run_all<'a>(programs: &Programs, searches: &[Search<'a>], seeds: &Seeds) -> Vec<Outcome<'a>> {
     let waiting = Mutex::new(searches.iter().cloned().enumerate());
     let next = || waiting.lock().ok()?.next();
     let work = || {

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use crate::Result;
 use crate::catalogue::Mutant;
-use crate::runner::{self, By, Found, Search};
+use crate::runner::{self, By, Found, Outcome, Search};
 
 const HEADING: &str = "# The seed that finds each mutant. `make mutants FLAGS=--update-seeds` writes this file.\n";
 
@@ -31,7 +31,7 @@ impl Seeds {
 
     /// Takes the seeds from these outcomes, and forgets the searches that the catalogue no longer has. Returns the
     /// number of seeds that are new.
-    pub(crate) fn update(&mut self, catalogue: &[Mutant], outcomes: &[(Search<'_>, Result<Option<Found>>)]) -> usize {
+    pub(crate) fn update(&mut self, catalogue: &[Mutant], outcomes: &[Outcome<'_>]) -> usize {
         let random = catalogue.iter().flat_map(runner::searches).filter(|search| !matches!(search.by, By::Scenario(_)));
         self.0 = random.filter_map(|search| Some((search.to_string(), self.of(&search)?))).collect();
         let mut new = 0;

@@ -74,7 +74,7 @@ fn manifest(root: &Path) -> Result<String> {
     Ok(format!("{before}{VERSION}{version}+mutants\"{after}"))
 }
 
-fn files_below(folder: &Path, root: &Path) -> Result<BTreeSet<PathBuf>> {
+pub(crate) fn files_below(folder: &Path, root: &Path) -> Result<BTreeSet<PathBuf>> {
     let mut files = BTreeSet::new();
     // `examples/variation` is a workspace of its own, and may have gigabytes of build output.
     for item in WalkDir::new(folder).into_iter().filter_entry(|item| item.file_name() != "target") {

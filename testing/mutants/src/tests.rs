@@ -7,6 +7,7 @@ use std::path::Path;
 use walkdir::WalkDir;
 
 use crate::catalogue::{self, FoundBy};
+use crate::checked::Digests;
 use crate::runner::{self, By};
 use crate::seeds::Seeds;
 use crate::source;
@@ -46,5 +47,27 @@ fn every_test_that_a_mutant_names_exists() {
             let exists = ['(', '<'].iter().any(|next| source.contains(&format!("fn {name}{next}")));
             assert!(exists, "mutant {}: no test is named {name}; correct `found_by`", mutant.name);
         }
+    }
+}
+
+#[test]
+fn a_mutant_runs_again_after_a_change_of_its_file_its_tests_or_its_entry() {
+    let runs_after = |changed: &str, replacement: &str| {
+        let folder = tempfile::tempdir().unwrap();
+        let (root, file) = (folder.path(), folder.path().join("checked.toml"));
+        let entry = "name = 'a'\nbug = ''\nfound_by.core = 'test'\nedits = [{ file = 'a.rs', from = '1', to = '2' }]";
+        let mut mutants: [catalogue::Mutant; 1] = [toml::from_str(entry).unwrap()];
+        fs::create_dir_all(root.join("kv/core/src")).unwrap();
+        fs::create_dir_all(root.join("testing/mutants/src")).unwrap();
+        fs::write(root.join("a.rs"), "1").unwrap();
+        Digests::of_source(root, &mutants).unwrap().write(mutants.iter(), &file).unwrap();
+        fs::write(root.join(changed), "changed").unwrap();
+        mutants[0].edits[0].to = replacement.to_owned();
+        Digests::of_source(root, &mutants).unwrap().differ(&Digests::read(&file), &mutants[0])
+    };
+    assert!(!runs_after("b.rs", "2"));
+    assert!(runs_after("b.rs", "3"));
+    for changed in ["a.rs", "kv/core/src/tests.rs", "testing/mutants/src/main.rs", "checked.toml"] {
+        assert!(runs_after(changed, "2"), "{changed}");
     }
 }

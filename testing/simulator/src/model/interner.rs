@@ -3,9 +3,10 @@
 //!
 //! The numbers depend on thread timing, but equal values always have equal numbers.
 
-use std::collections::HashMap;
 use std::hash::Hash;
 use std::sync::{Arc, PoisonError, RwLock};
+
+use ahash::HashMap;
 
 #[derive(Debug)]
 pub(crate) struct Interner<T> {
@@ -20,7 +21,7 @@ struct Numbered<T> {
 
 impl<T: Hash + Eq> Interner<T> {
     pub(crate) fn new() -> Interner<T> {
-        Interner { numbered: RwLock::new(Numbered { numbers: HashMap::new(), values: Vec::new() }) }
+        Interner { numbered: RwLock::new(Numbered { numbers: HashMap::default(), values: Vec::new() }) }
     }
 
     pub(crate) fn number(&self, value: impl Into<Arc<T>>) -> u32 {
