@@ -14,6 +14,7 @@ use crate::clients::bulk::Bulk;
 use crate::cluster::Cluster;
 use crate::findings::Findings;
 use crate::live_data::{HISTORY_BYTES, LiveData};
+use crate::long_outage::installed_snapshots;
 use crate::run::Run;
 
 pub(crate) struct DataCheck {
@@ -51,19 +52,10 @@ impl DataCheck {
 
     /// Deletes most keys, and checks that the nodes shrink. No other client may write any more. Returns the lines of the
     /// summary.
-    pub(crate) async fn finish(
-        self,
-        mut bulk: Bulk,
-        cluster: &Cluster,
-        had_long_outage: bool,
-    ) -> Result<Vec<String>, BoxError> {
+    pub(crate) async fn finish(self, mut bulk: Bulk, cluster: &Cluster) -> Result<Vec<String>, BoxError> {
         self.bounds.follow(cluster)?;
         bulk.shrink().await?;
-        let installs_at = |id| cluster.processes.log_of(id).matches("snapshot installed").count();
-        let installs: usize = cluster.members().into_iter().map(installs_at).sum();
-        if had_long_outage && installs == 0 {
-            return Err("no node has installed a snapshot after its long outage; raise MINUTES".into());
-        }
+        let installs: usize = cluster.members().into_iter().map(|id| installed_snapshots(cluster, id)).sum();
         let (cycles, watches) = (bulk.cycles, bulk.resumed_watches);
         let work =
             format!("{cycles} mass deletes and leases, {watches} resumed watches, {installs} installed snapshots");

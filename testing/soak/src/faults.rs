@@ -8,8 +8,9 @@ use power_loss::UnsyncedData;
 use rustix::process::Signal;
 
 use crate::BoxError;
-use crate::cluster::{Cluster, PERMANENT, clock_beside, within};
+use crate::cluster::{Cluster, PERMANENT, clock_beside};
 use crate::findings::Findings;
+use crate::long_outage;
 use crate::schedule::{Fault, Profile, Step};
 
 /// A healthy majority must serve within this time after a fault, and all nodes after a repair. The limit is forty
@@ -189,10 +190,7 @@ async fn repair(cluster: &mut Cluster, fault: Fault, target: u64) -> Result<(), 
         Fault::Kill | Fault::PowerLoss | Fault::UnreadOutput | Fault::DamagedTable => {
             cluster.processes.start(target)?
         }
-        Fault::LongOutage => {
-            trim_logs(cluster, &cluster.others(target)).await?;
-            cluster.processes.start(target)?;
-        }
+        Fault::LongOutage => long_outage::end(cluster, target).await?,
         Fault::Pause => cluster.processes.signal(target, Signal::CONT)?,
         Fault::FullDisk => {
             cluster.processes.kill(target)?;
@@ -202,18 +200,6 @@ async fn repair(cluster: &mut Cluster, fault: Fault, target: u64) -> Result<(), 
         }
         Fault::ClockStep => clock_beside(&cluster.disks[&target]).set_offset(0)?,
         _ => {}
-    }
-    Ok(())
-}
-
-/// Takes two snapshots at each node, since a log keeps no entry that the older snapshot covers. A node that was catching
-/// up shortly before its outage may still find its entries.
-async fn trim_logs(cluster: &Cluster, nodes: &[u64]) -> Result<(), BoxError> {
-    for id in [nodes, nodes].concat() {
-        let client = cluster.client(&[id])?;
-        let taken =
-            within(RECOVERY_LIMIT, async || client.take_snapshot(Default::default(), RECOVERY_LIMIT).await.ok()).await;
-        taken.ok_or_else(|| format!("node {id} takes no snapshot within {RECOVERY_LIMIT:?}"))?;
     }
     Ok(())
 }

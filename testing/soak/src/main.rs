@@ -22,6 +22,7 @@ mod hostile;
 mod hostile_users;
 mod isolation;
 mod live_data;
+mod long_outage;
 mod overload;
 mod resources;
 mod run;

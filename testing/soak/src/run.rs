@@ -17,7 +17,7 @@ use crate::data_check::DataCheck;
 use crate::faults::{DISK_FULL, DISK_HAS_SPACE, RECOVERY_LIMIT, SERVICE_LIMIT, TABLES_DAMAGED, TABLES_INTACT, perform};
 use crate::findings::{Finding, Findings};
 use crate::resources::{Resources, Usage};
-use crate::schedule::{Fault, Profile, steps};
+use crate::schedule::{Profile, steps};
 use crate::watches::Watches;
 
 const CHECK_LIMITS: Limits = Limits { states_max: 2_000_000, time_max: Some(Duration::from_secs(60)) };
@@ -136,8 +136,7 @@ impl Run {
         check_end(&cluster, &mut watches, findings).await?;
         // The compaction would end the watches.
         drop(watches);
-        let had_long_outage = report.faults.contains_key(&Fault::LongOutage.to_string());
-        report.resources.extend(data.finish(bulk, &cluster, had_long_outage).await?);
+        report.resources.extend(data.finish(bulk, &cluster).await?);
         Ok(())
     }
 }
