@@ -19,7 +19,7 @@
 use std::cmp::Ordering;
 use std::time::Duration;
 
-use consensus_api::{Ballot, LogIndex, MonoTime, NodeId, VoteResult, Votes};
+use consensus_api::{Ballot, LogIndex, MonoTime, NodeId, Protocol, VoteResult, Votes};
 
 use crate::MultiPaxosProtocol;
 use crate::message::{LearnRequest, Message, Nack, PreVote, PreVoteReply, Prepare, Wanted};
@@ -117,6 +117,12 @@ impl MultiPaxosProtocol {
         Ballot::new(self.ballot.round.max(self.round_seen) + 1, self.config.node)
     }
 
+    /// Skips the turn while the owner of the promised ballot has not led yet. The highest ballot gets every promise, so votes
+    /// never split, and a new campaign would only restart a long prepare phase.
+    pub(crate) fn suspect_leader(&mut self, campaigns: bool) {
+        self.guard.suspect_leader(campaigns && self.guard.timer.has_ballot_had_leader(), self.now);
+    }
+
     fn start_pre_vote(&mut self) {
         self.pre_votes = self.pre_votes.saturating_add(1);
         self.guard.timer.rearm(self.now);
@@ -172,6 +178,7 @@ impl MultiPaxosProtocol {
 
     /// Grants a pre-vote if this node has no working leader and the ballot is above its promise.
     pub(crate) fn on_pre_vote(&mut self, from: NodeId, request: PreVote) {
+        self.guard.record_pre_vote(request.ballot, self.leadership());
         let may_vote = self.guard.may_pre_vote_for(from, self.hears_leader(), self.now);
         let granted = may_vote
             && request.ballot > self.ballot

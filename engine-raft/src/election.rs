@@ -19,7 +19,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Ballot, LogId, LogTime, MonoTime, NodeId, Payload, VoteResult, Votes, WriteId};
+use consensus_api::{Ballot, LogId, LogTime, MonoTime, NodeId, Payload, Protocol, VoteResult, Votes, WriteId};
 use engine_core::commit_notice::CommitNotice;
 use engine_core::detector::QuorumActivity;
 use engine_core::lease::Lease;
@@ -101,10 +101,20 @@ impl RaftProtocol {
     }
 
     pub(crate) fn suspect_leader(&mut self, campaigns: bool) {
-        self.guard.suspect_leader(campaigns, self.now);
+        self.guard.suspect_leader(campaigns && !self.awaits_election(), self.now);
         self.check_election_timer();
         if let RoleState::PreCandidate { follows_crash, .. } = &mut self.role {
             *follows_crash = true;
+        }
+    }
+
+    /// Returns whether this node has voted in an election that may still succeed. After a split vote the candidates try again,
+    /// since only they see the rejections.
+    fn awaits_election(&self) -> bool {
+        match &self.role {
+            RoleState::Candidate { votes, .. } => !votes.has_rejection(),
+            _ if self.guard.timer.has_ballot_had_leader() => false,
+            _ => ![NodeId::NONE, self.config.node].contains(&self.ballot.node),
         }
     }
 
@@ -180,6 +190,7 @@ impl RaftProtocol {
     /// vote.
     pub(crate) fn on_pre_vote(&mut self, from: NodeId, request: PreVote) {
         self.count_refusal(request.last);
+        self.guard.record_pre_vote(request.ballot, self.leadership());
         let may_vote = self.guard.may_pre_vote_for(from, self.hears_leader(), self.now);
         let granted = may_vote && request.ballot.round > self.ballot.round && self.is_up_to_date(request.last);
         let reply = PreVoteReply { ballot: request.ballot, promised: self.ballot, granted };

@@ -132,6 +132,11 @@ impl FailureDetector {
         self.election_timeout.saturating_mul(1 << self.campaigns.saturating_sub(CAMPAIGNS_BEFORE_DOUBLING))
     }
 
+    /// Returns whether this node has led, or followed a leader, since its ballot last changed.
+    pub fn has_ballot_had_leader(&self) -> bool {
+        self.led_since.is_some()
+    }
+
     /// Forgets the last contact with the leader. Call this once the leader is known to have stepped down.
     pub fn forget_leader(&mut self) {
         self.heard_at = None;

@@ -15,7 +15,9 @@
 
 use std::time::Duration;
 
-use consensus_api::{EngineConfig, EngineOption, EngineOptions, MonoTime, NodeId, OptionValue, Timing};
+use consensus_api::{
+    Ballot, EngineConfig, EngineOption, EngineOptions, Leadership, MonoTime, NodeId, OptionValue, Timing,
+};
 
 use crate::detector::FailureDetector;
 use crate::lease::LeaseGrant;
@@ -78,6 +80,14 @@ impl ElectionGuard {
         self.timer.forget_leader();
         if campaigns && self.may_vote_for_itself(now) {
             self.timer.expire(now);
+        }
+    }
+
+    /// Records a pre-vote for `requested` at a node with this leadership. A leader asks for a later round only after it
+    /// has stepped down, so its followers no longer protect it.
+    pub fn record_pre_vote(&mut self, requested: Ballot, current: Leadership) {
+        if current.leader == Some(requested.node) && requested.round > current.ballot.round {
+            self.timer.forget_leader();
         }
     }
 

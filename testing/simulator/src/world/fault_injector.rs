@@ -161,10 +161,15 @@ impl World {
         let mut random = SeededRandom::new(planned.seed);
         for node in if self.config.seed % 4 == 3 && planned.seed % 4 == 3 { self.ids() } else { Vec::new() } {
             if random.below(4) > 0 && node != peer && self.process_mut(node).is_some_and(|process| !process.paused) {
-                self.input(node, Event::Hinted(node, peer), Input::CrashHint { peer })?;
+                self.deliver_crash_hint(node, peer)?;
             }
         }
         Ok(())
+    }
+
+    /// Tells `node` that the process of `peer` has crashed, whether or not that is true.
+    pub fn deliver_crash_hint(&mut self, node: NodeId, peer: NodeId) -> Result<(), Violation> {
+        self.input(node, Event::Hinted(node, peer), Input::CrashHint { peer })
     }
 
     /// Kills the process of a node. Its host keeps the pending writes, and gives a crash hint to the peers that it reaches.
@@ -172,7 +177,7 @@ impl World {
         self.crash(peer, self.unsynced_data(peer))?;
         for node in self.ids() {
             if node != peer && !self.network.is_cut(peer, node) && !self.network.is_cut(node, peer) {
-                self.input(node, Event::Hinted(node, peer), Input::CrashHint { peer })?;
+                self.deliver_crash_hint(node, peer)?;
             }
         }
         Ok(())

@@ -52,6 +52,7 @@ mod catch_up;
 mod change_time;
 mod command_line;
 mod compaction;
+mod crashed_leader;
 mod diagram;
 mod disk_conformance;
 mod disks;

@@ -10,12 +10,15 @@
 //! A false hint at one node therefore deposes no leader.
 //!
 //! All followers get their hints at about the same time, and would split the vote. So they take turns, by priority and
-//! then by id. A turn is as long as an election, as measured by the probes. If the turns elect no leader, the timeout does.
+//! then by id. A turn is as long as an election, as measured by the probes.
+//!
+//! On a busy machine the turns can still overlap, so that the vote splits or a late candidate deposes the winner. A voter
+//! without a leader therefore keeps taking turns, each twice as long as the last, until an election timeout has passed.
 
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use consensus_api::{EngineOption, MonoTime, NodeId, Protocol, ProtocolInput};
+use consensus_api::{EngineOption, Leadership, MonoTime, NodeId, Protocol, ProtocolInput, SeededRandom};
 
 use crate::ProtocolEngine;
 
@@ -27,10 +30,8 @@ pub const CRASH_HINTS: EngineOption = EngineOption::optimisation(
 
 /// A turn includes one part in this many of a heartbeat interval, since a busy machine delays any thread.
 const MARGINS_PER_HEARTBEAT: u32 = 10;
-/// The first turn of the voter with the best log may come before the hints of the others.
-const TURNS_MAX: u32 = 3;
 
-/// A follower's suspicion that its leader has crashed. It ends with the leader's round, or after an election timeout.
+/// A follower's suspicion that its leader has crashed. It ends if that leader reports, or after an election timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Suspicion {
     leader: NodeId,
@@ -43,15 +44,37 @@ pub(crate) struct Suspicion {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Turns {
     next_at: MonoTime,
-    interval: Duration,
-    left: u32,
+    length: Duration,
+    /// The number of voters that take turns.
+    count: u32,
+    /// The round of this node's ballot when `next_at` was set.
+    round: u64,
+}
+
+impl Turns {
+    /// Returns whether this node's turn has come, and schedules the next turn.
+    fn take(&mut self, round: u64, seed: u64, now: MonoTime) -> bool {
+        if std::mem::replace(&mut self.round, round) != round {
+            // An election has begun, and gets the time to finish. The wait is random (Raft paper §5.2): with fixed waits, two
+            // candidates whose turns have met once could meet in every round.
+            let length_us = u64::try_from(self.length.as_micros()).unwrap_or(u64::MAX);
+            self.next_at = now + self.length + Duration::from_micros(SeededRandom::new(seed ^ round).below(length_us));
+        }
+        let is_due = now >= self.next_at;
+        if is_due {
+            self.next_at = now + self.length.saturating_mul(self.count);
+            self.length = self.length.saturating_mul(2);
+        }
+        is_due
+    }
 }
 
 impl<P: Protocol> ProtocolEngine<P> {
     pub(crate) fn on_crash_hint(&mut self, peer: NodeId) {
         // Without a pre-vote, one node's election deposes the leader.
         let is_enabled = self.config.options.is_on(&CRASH_HINTS) && self.config.timing.pre_vote;
-        if is_enabled && self.suspicion.is_none() && self.leadership.leader == Some(peer) && !self.is_leader() {
+        let is_new = self.suspicion.is_none_or(|suspicion| self.has_successor(&suspicion));
+        if is_enabled && is_new && self.leadership.leader == Some(peer) && !self.is_leader() {
             self.suspicion =
                 Some(Suspicion { leader: peer, round: self.leadership.ballot.round, since: self.now, turns: None });
             self.probe_voters(&Vec::from_iter(self.protocol.status().membership.all_voters()));
@@ -63,23 +86,35 @@ impl<P: Protocol> ProtocolEngine<P> {
     /// arrive after the hint.
     pub(crate) fn check_suspicion(&mut self) {
         let Some(mut suspicion) = self.suspicion.take() else { return };
-        let Suspicion { leader, round, since, .. } = suspicion;
-        let is_over = self.now.since(since) >= self.config.timing.election_timeout;
-        let has_other_leader = self.leadership.leader.is_some_and(|current| current != leader);
-        if is_over || has_other_leader || self.leadership.ballot.round != round || self.has_reported(leader, since) {
+        let Suspicion { leader, since, .. } = suspicion;
+        if self.now.since(since) >= self.config.timing.election_timeout || self.has_reported(leader, since) {
             return;
         }
-        suspicion.turns = suspicion.turns.or_else(|| self.plan_turns(leader, since));
-        let due = suspicion.turns.as_mut().filter(|turns| turns.left > 0 && self.now >= turns.next_at);
-        let campaigns =
-            due.map(|turns| (turns.next_at, turns.left) = (self.now + turns.interval, turns.left - 1)).is_some();
+        if self.has_successor(&suspicion) {
+            // If this node is deposed, it takes its turn at once. Its followers vote for no other node until they see its pre-vote.
+            if let Some(turns) = suspicion.turns.as_mut().filter(|_| self.is_leader()) {
+                turns.next_at = self.now;
+            }
+            self.suspicion = Some(suspicion);
+            return;
+        }
+        suspicion.turns = suspicion.turns.or_else(|| self.plan_turns(&suspicion));
+        let (round, seed) = (self.leadership.ballot.round, self.config.seed);
+        let campaigns = suspicion.turns.as_mut().is_some_and(|turns| turns.take(round, seed, self.now));
         self.suspicion = Some(suspicion);
         self.protocol.step(self.now, ProtocolInput::SuspectLeader { campaigns });
         self.follow_leadership();
     }
 
-    /// Returns this node's turns, once an election quorum has responded to the probes that were sent at `since`.
-    fn plan_turns(&self, leader: NodeId, since: MonoTime) -> Option<Turns> {
+    /// Returns whether this node knows a leader that was elected after the suspected leader.
+    fn has_successor(&self, suspicion: &Suspicion) -> bool {
+        let Leadership { leader, ballot, .. } = self.leadership;
+        leader.is_some_and(|leader| (leader, ballot.round) != (suspicion.leader, suspicion.round))
+    }
+
+    /// Returns this node's turns, once an election quorum has responded to the suspicion's probes.
+    fn plan_turns(&self, suspicion: &Suspicion) -> Option<Turns> {
+        let Suspicion { leader, round, since, .. } = *suspicion;
         let (me, members) = (self.config.node, self.protocol.status().membership);
         let quorums = members.quorums().for_elections(self.config.write_quorum);
         if !quorums.reached(|node| node == me || self.has_reported(node, since)) {
@@ -89,16 +124,18 @@ impl<P: Protocol> ProtocolEngine<P> {
         let order = |node| (Reverse(members.priority(node)), node);
         let syncs = others().filter_map(|voter| Some(self.reports.get(voter)?.disk_latency));
         let (round_trip, sync) = (self.now.since(since), syncs.fold(self.disk.median_latency(), Duration::max));
+        let margin = (self.config.timing.heartbeat_interval / MARGINS_PER_HEARTBEAT).max(Duration::from_micros(1));
         // The hint of another voter may be a round trip later. Its pre-vote, its write and its request follow.
-        let turn = 3 * round_trip + 2 * sync + self.config.timing.heartbeat_interval / MARGINS_PER_HEARTBEAT;
-        // The casts are exact: numbers of members.
-        let (before, count) =
-            (others().filter(|voter| order(*voter) < order(me)).count() as u32, others().count() as u32);
-        Some(Turns { next_at: self.now + round_trip / 2 + turn * before, interval: turn * count, left: TURNS_MAX })
+        let length = 3 * round_trip + 2 * sync + margin;
+        // The casts are exact: numbers of members. A learner may know no other voter, and its next turn must still be later.
+        let (position, count) =
+            (others().filter(|voter| order(*voter) < order(me)).count() as u32, others().count().max(1) as u32);
+        Some(Turns { next_at: self.now + round_trip / 2 + length * position, length, count, round })
     }
 
     pub(crate) fn suspicion_deadline(&self) -> MonoTime {
-        let turns = self.suspicion.and_then(|suspicion| suspicion.turns).filter(|turns| turns.left > 0);
+        let turns =
+            self.suspicion.filter(|suspicion| !self.has_successor(suspicion)).and_then(|suspicion| suspicion.turns);
         turns.map_or(MonoTime::NEVER, |turns| turns.next_at)
     }
 }
