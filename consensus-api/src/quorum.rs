@@ -139,11 +139,6 @@ impl Votes {
         )
     }
 
-    /// Returns whether any node has responded with a rejection.
-    pub fn has_rejection(&self) -> bool {
-        !self.no.is_empty()
-    }
-
     /// Returns the voters that have agreed.
     pub fn granted(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.yes.iter().copied()
