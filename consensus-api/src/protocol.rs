@@ -169,6 +169,8 @@ pub enum ProtocolInput<M> {
     Campaign,
     /// The leader has probably crashed, so do not wait for its timeout. A protocol may ignore this input.
     SuspectLeader {
+        /// The node that has probably crashed.
+        leader: NodeId,
         /// Whether it is this node's turn to start an election, as after a timeout. Turns recur until a node leads, so skip a
         /// turn while an election may still succeed.
         campaigns: bool,

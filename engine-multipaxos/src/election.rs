@@ -121,6 +121,10 @@ impl MultiPaxosProtocol {
     /// never split, and a new campaign would only restart a long prepare phase.
     pub(crate) fn suspect_leader(&mut self, campaigns: bool) {
         self.guard.suspect_leader(campaigns && self.guard.timer.has_ballot_had_leader(), self.now);
+        // A turn may fail only because the others have no hint yet. That is no reason to yield to a node that is far behind.
+        let pre_votes = self.pre_votes;
+        self.check_election_timer();
+        self.pre_votes = pre_votes;
     }
 
     fn start_pre_vote(&mut self) {

@@ -100,8 +100,8 @@ impl RaftProtocol {
                 .reached(|node| node == self.config.node)
     }
 
-    pub(crate) fn suspect_leader(&mut self, campaigns: bool) {
-        self.guard.suspect_leader(campaigns && !self.awaits_election(), self.now);
+    pub(crate) fn suspect_leader(&mut self, leader: NodeId, campaigns: bool) {
+        self.guard.suspect_leader(campaigns && !self.awaits_election(leader), self.now);
         self.check_election_timer();
         if let RoleState::PreCandidate { follows_crash, .. } = &mut self.role {
             *follows_crash = true;
@@ -110,9 +110,13 @@ impl RaftProtocol {
 
     /// Returns whether this node has voted in an election that may still succeed. After a split vote the candidates try again,
     /// since only they see the rejections.
-    fn awaits_election(&self) -> bool {
+    fn awaits_election(&self, crashed: NodeId) -> bool {
         match &self.role {
-            RoleState::Candidate { votes, .. } => !votes.has_rejection(),
+            RoleState::Candidate { votes, .. } => {
+                let mut votes = votes.clone();
+                votes.record(crashed, false);
+                votes.result(self.membership.quorums().for_elections(self.config.write_quorum)) != VoteResult::Lost
+            }
             _ if self.guard.timer.has_ballot_had_leader() => false,
             _ => ![NodeId::NONE, self.config.node].contains(&self.ballot.node),
         }

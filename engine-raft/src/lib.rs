@@ -186,7 +186,7 @@ impl Protocol for RaftProtocol {
             ProtocolInput::Message { from, message } => self.on_message(from, message),
             ProtocolInput::ReadIndex { context, mode } => self.on_read_index(context, mode),
             ProtocolInput::Campaign => self.campaign(true, None),
-            ProtocolInput::SuspectLeader { campaigns } => self.suspect_leader(campaigns),
+            ProtocolInput::SuspectLeader { leader, campaigns } => self.suspect_leader(leader, campaigns),
             ProtocolInput::StepDown => self.become_follower(None),
             ProtocolInput::Persisted { write } => self.on_persisted(write),
             ProtocolInput::EntriesRead { id, entries } => self.on_entries_read(id, entries),

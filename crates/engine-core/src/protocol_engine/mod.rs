@@ -372,6 +372,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         if is_new_era {
             self.appends_at_any_node = self.engines().in_era(ballot.era()).appends_at_any_node;
             self.end_kept_commands(before.ballot.era());
+            self.suspicion = None;
         }
         self.follow_leader();
         if is_new_era || before.leader == Some(self.config.node) {

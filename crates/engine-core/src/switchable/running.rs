@@ -122,7 +122,7 @@ fn unwrap_input<A, B, C, M>(
         ProtocolInput::Message { .. } | ProtocolInput::Tick => ProtocolInput::Tick,
         ProtocolInput::ReadIndex { context, mode } => ProtocolInput::ReadIndex { context, mode },
         ProtocolInput::Campaign => ProtocolInput::Campaign,
-        ProtocolInput::SuspectLeader { campaigns } => ProtocolInput::SuspectLeader { campaigns },
+        ProtocolInput::SuspectLeader { leader, campaigns } => ProtocolInput::SuspectLeader { leader, campaigns },
         ProtocolInput::StepDown => ProtocolInput::StepDown,
         ProtocolInput::ResumeLeadership => ProtocolInput::ResumeLeadership,
         ProtocolInput::DiskStalled { is_stalled } => ProtocolInput::DiskStalled { is_stalled },

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use consensus_api::{NodeId, SeededRandom};
 
-use crate::sim::{MessageNames, ONE, Sim, no_violation};
+use crate::sim::{MessageNames, ONE, Sim, THREE, TWO, no_violation};
 
 scenarios! {
     all {
@@ -13,6 +13,9 @@ scenarios! {
         overlapping_turns_of_two_followers_cost_no_timeout,
         overlapping_turns_of_four_followers_cost_no_timeout,
         a_successor_that_crashes_at_once_is_replaced_too,
+    }
+    except_quepaxa("QuePaxa has no votes to refuse, and serves without a leader") {
+        a_follower_that_is_far_behind_does_not_win_by_a_late_hint,
     }
 }
 
@@ -89,4 +92,21 @@ fn a_successor_that_crashes_at_once_is_replaced_too<P: MessageNames>() {
         sim.run_for(150 * MS);
         assert!(sim.world.leader().is_some(), "{leader} has no successor");
     }
+}
+
+fn a_follower_that_is_far_behind_does_not_win_by_a_late_hint<P: MessageNames>() {
+    let mut sim = Sim::<P>::running_under_one(3, 1);
+    sim.disconnect(ONE, TWO);
+    for key in 0..8 {
+        sim.put(ONE, key.to_string(), vec![0; 16 << 10]);
+    }
+    sim.run_for(50 * MS);
+    assert!(sim.last(THREE).0 >= sim.last(TWO).0 + 8);
+    sim.crash(ONE);
+    no_violation(sim.world.deliver_crash_hint(THREE, ONE));
+    sim.run_for(80 * MS);
+    assert!(sim.received(TWO, THREE, P::PRE_VOTE_REPLY) >= 2 && sim.world.leader().is_none());
+    no_violation(sim.world.deliver_crash_hint(TWO, ONE));
+    sim.run_for(200 * MS);
+    assert_eq!(sim.world.leader(), Some(THREE));
 }

@@ -32,6 +32,7 @@ pub const CRASH_HINTS: EngineOption = EngineOption::optimisation(
 const MARGINS_PER_HEARTBEAT: u32 = 10;
 
 /// A follower's suspicion that its leader has crashed. It ends if that leader reports, or after an election timeout.
+/// A transfer and a new era end it too, because a turn would compete with the chosen successor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Suspicion {
     leader: NodeId,
@@ -91,7 +92,8 @@ impl<P: Protocol> ProtocolEngine<P> {
             return;
         }
         if self.has_successor(&suspicion) {
-            // If this node is deposed, it takes its turn at once. Its followers vote for no other node until they see its pre-vote.
+            // If this node is deposed within its round, it takes its turn at once. Its followers vote for no other node until
+            // they see its pre-vote.
             if let Some(turns) = suspicion.turns.as_mut().filter(|_| self.is_leader()) {
                 turns.next_at = self.now;
             }
@@ -102,7 +104,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         let (round, seed) = (self.leadership.ballot.round, self.config.seed);
         let campaigns = suspicion.turns.as_mut().is_some_and(|turns| turns.take(round, seed, self.now));
         self.suspicion = Some(suspicion);
-        self.protocol.step(self.now, ProtocolInput::SuspectLeader { campaigns });
+        self.protocol.step(self.now, ProtocolInput::SuspectLeader { leader, campaigns });
         self.follow_leadership();
     }
 

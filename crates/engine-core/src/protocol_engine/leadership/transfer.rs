@@ -66,6 +66,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         if to != self.config.node {
             self.check_election_quorum()?;
             self.protocol.transfer_leadership(to)?;
+            self.suspicion = None;
             self.transfers.pending = Some((reason, Transfer::new(to, &self.config.timing, self.now)));
         }
         Ok(())
