@@ -10,14 +10,16 @@ use crate::faults::RECOVERY_LIMIT;
 
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Trims the logs of the other nodes, starts the node, and waits for its snapshot.
+/// Trims the logs of the other nodes, starts the node, and waits until it has installed a snapshot and is ready.
 pub(crate) async fn end(cluster: &mut Cluster, id: u64) -> Result<(), BoxError> {
     let (limit, before) = (RECOVERY_LIMIT + cluster.copy_limit, installed_snapshots(cluster, id));
-    let trimmed = trim_logs(cluster, &cluster.others(id), limit).await;
-    trimmed.ok_or_else(|| format!("the peers of node {id} have not trimmed their logs within {limit:?}"))?;
+    let trimmed = trim_logs(cluster, &cluster.others(id), RECOVERY_LIMIT).await;
+    trimmed.ok_or_else(|| format!("the peers of node {id} have not trimmed their logs within {RECOVERY_LIMIT:?}"))?;
     cluster.processes.start(id)?;
-    let installed = within(limit, async || (installed_snapshots(cluster, id) > before).then_some(())).await;
-    installed.ok_or_else(|| format!("node {id} has installed no snapshot within {limit:?}; see node{id}.log").into())
+    let has_recovered = async || installed_snapshots(cluster, id) > before && cluster.processes.is_ready(id).await;
+    let recovered = within(limit, async || has_recovered().await.then_some(())).await;
+    recovered
+        .ok_or_else(|| format!("node {id} has not recovered from a snapshot within {limit:?}; see node{id}.log").into())
 }
 
 pub(crate) fn installed_snapshots(cluster: &Cluster, id: u64) -> usize {
