@@ -1,5 +1,6 @@
 //! Describes engines as values: what one engine supports, and between which engines a cluster can switch.
 
+use crate::entry::Payload;
 use crate::ids::{EngineName, Era};
 use crate::options::{self, EngineOption};
 use crate::read_mode::ReadMode;
@@ -26,6 +27,9 @@ pub struct EngineInfo {
     pub has_independent_slots: bool,
     /// Whether only the round of a ballot counts, and is called a term.
     pub has_terms: bool,
+    /// Whether a no-op may be committed without a write quorum, because recovery can choose nothing else for its slot. An
+    /// example is a slot that its owner skips in Mencius.
+    pub has_implicit_noops: bool,
 }
 
 impl EngineInfo {
@@ -42,7 +46,14 @@ impl EngineInfo {
             appends_at_any_node: false,
             has_independent_slots: false,
             has_terms: false,
+            has_implicit_noops: false,
         }
+    }
+
+    /// Returns whether a committed entry with this payload is recoverable only if a write quorum stores it. A linearizable
+    /// read need not wait for other entries, since they change no state.
+    pub fn needs_quorum(&self, payload: &Payload) -> bool {
+        !(self.has_implicit_noops && matches!(payload, Payload::Noop))
     }
 }
 

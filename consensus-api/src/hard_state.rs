@@ -7,6 +7,9 @@ use bytes::Bytes;
 use crate::error::EngineError;
 use crate::ids::{Ballot, NodeId};
 
+/// The size of the three numbers.
+const FIXED_BYTES: usize = 24;
+
 /// The state that a node must store durably before it responds.
 ///
 /// ```text
@@ -32,12 +35,33 @@ impl HardState {
         words.iter().take(count).flat_map(|word| word.to_le_bytes()).collect::<Vec<u8>>().into()
     }
 
+    /// Encodes all three numbers, the length of `extension` as a fourth, and then `extension`: state that only the protocol
+    /// interprets, such as promises for empty slots. The built-in engines store none.
+    ///
+    /// # Panics
+    /// If `extension` is empty.
+    pub fn encode_with(&self, extension: &[u8]) -> Bytes {
+        assert!(!extension.is_empty(), "use `encode` for a hard state without an extension");
+        let mut bytes = self.encode().to_vec();
+        bytes.resize(FIXED_BYTES, 0);
+        bytes.extend((extension.len() as u64).to_le_bytes());
+        bytes.extend(extension);
+        bytes.into()
+    }
+
+    /// Returns the [extension](Self::encode_with) of a stored hard state, if it has a complete extension.
+    pub fn extension(stored: &[u8]) -> Option<&[u8]> {
+        let (length, extension) = stored.get(FIXED_BYTES..)?.split_first_chunk()?;
+        (!extension.is_empty() && u64::from_le_bytes(*length) == extension.len() as u64).then_some(extension)
+    }
+
     /// Decodes a stored hard state. Returns the initial hard state for `None`.
     ///
     /// # Errors
     /// [`EngineError::HardState`] if the length is wrong.
     pub fn decode(stored: Option<&[u8]>) -> Result<HardState, EngineError> {
         let Some(bytes) = stored else { return Ok(HardState::default()) };
+        let bytes = if HardState::extension(bytes).is_some() { &bytes[..FIXED_BYTES] } else { bytes };
         let (words, rest) = bytes.as_chunks::<8>();
         let words: Vec<u64> = words.iter().map(|word| u64::from_le_bytes(*word)).collect();
         let (round, node, grant_micros) = match (words.as_slice(), rest) {
@@ -91,6 +115,16 @@ mod tests {
             decode_ballot(Some(&HardState { ballot, lease_grant: Duration::from_secs(1) }.encode())),
             Ok(ballot)
         );
+    }
+
+    #[test]
+    fn an_extension_is_returned_only_if_it_is_complete() {
+        let state = HardState { ballot: Ballot::new(7, NodeId(3)), lease_grant: Duration::ZERO };
+        let stored = state.encode_with(b"promises");
+        assert_eq!(HardState::decode(Some(&stored)), Ok(state));
+        assert_eq!(HardState::extension(&stored), Some(&b"promises"[..]));
+        assert_eq!(HardState::extension(&state.encode()), None);
+        assert!(HardState::decode(Some(&stored[..stored.len() - 1])).is_err());
     }
 
     #[test]

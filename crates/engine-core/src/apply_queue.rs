@@ -17,7 +17,9 @@
 
 use std::collections::VecDeque;
 
-use consensus_api::{Ballot, Limits, LogIndex, LogRead, LogReadId, Record, SharedEntry, Write, WriteId, records};
+use consensus_api::{
+    Ballot, Limits, LogIndex, LogRead, LogReadId, Payload, Record, SharedEntry, Write, WriteId, records,
+};
 
 use crate::entry_cache::EntryCache;
 
@@ -26,6 +28,8 @@ use crate::entry_cache::EntryCache;
 pub struct ApplyQueue {
     commit: LogIndex,
     last: LogIndex,
+    // Whether `last` leaves out no-ops at the end of the log.
+    ignores_noops: bool,
     emitted: LogIndex,
     applied: LogIndex,
     cache: EntryCache,
@@ -51,6 +55,7 @@ impl ApplyQueue {
         ApplyQueue {
             commit: applied,
             last: last.max(applied),
+            ignores_noops: false,
             emitted: applied,
             applied,
             cache,
@@ -60,6 +65,15 @@ impl ApplyQueue {
             unapplied_bytes: 0,
             reading: false,
             last_read: LogReadId(READ_IDS_FROM),
+        }
+    }
+
+    /// Sets whether no-ops are left out of the [uncommitted entries](Self::has_uncommitted). Mencius fills the slots of a dead
+    /// node in advance, and those no-ops are committed only when later commands pass them.
+    pub fn set_ignores_noops(&mut self, ignores_noops: bool) {
+        self.ignores_noops = ignores_noops;
+        if ignores_noops {
+            self.last = self.commit;
         }
     }
 
@@ -110,7 +124,8 @@ impl ApplyQueue {
         }
         let (Some(first), Some(last)) = (write.entries.first(), write.entries.last_index()) else { return };
         self.writes.push_back((write.id, first.index));
-        self.last = self.last.max(last);
+        let last_command = || write.entries.ranges().rfind(|(entry, _)| entry.payload != Payload::Noop);
+        self.last = self.last.max(if self.ignores_noops { last_command().map_or(self.last, |it| it.1) } else { last });
         for mut record in write.entries.records().filter(|record| record.last_index() > self.emitted) {
             self.cache.insert_record(record.split_off(self.emitted.next()).unwrap_or(record));
         }

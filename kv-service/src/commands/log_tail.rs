@@ -19,8 +19,11 @@
 //! A QuePaxa log has the same holes, with two differences. An entry with a slot state has had competing proposals, so
 //! it is possibly replaced whatever its ballot. And a ballot without a node is not lower than the leader's ballot of
 //! the same round: without a slot state, it marks a decided value.
+//!
+//! A protocol that extends the hard state gives its ballots a meaning of its own. In Fast Paxos, for example, a vote of the
+//! highest ballot may have lost. So all its uncommitted entries are possibly replaced.
 
-use consensus_api::{Era, LogIndex, NodeId};
+use consensus_api::{Era, HardState, LogIndex, NodeId};
 
 use crate::engines;
 use crate::store::disk::Inspection;
@@ -62,6 +65,7 @@ impl LogTail {
         let ranges = ranges.filter(|range| epoch.is_none_or(|epoch| range.ballot.round >= epoch.ballot.round));
         let ballots = found.ballot_ranges().map(|range| range.ballot).chain(found.installed.map(|it| it.ballot));
         let highest = ballots.fold(found.base.ballot, Ord::max);
+        let has_own_ballots = found.hard_state.as_deref().and_then(HardState::extension).is_some();
         for range in ranges {
             tail.missing += range.first.0 - tail.last.next().0;
             tail.entries += range.last.0 - range.first.previous().0;
@@ -69,7 +73,7 @@ impl LogTail {
             let era = range.ballot.era();
             let is_superseded = range.ballot < highest && era == found.era() && has_independent_slots(era);
             let is_leaderless = range.ballot.node == NodeId::NONE && range.ballot.round == highest.round;
-            let is_superseded = is_superseded && !is_leaderless;
+            let is_superseded = is_superseded && !is_leaderless || has_own_ballots && era == found.era();
             let sure_through =
                 if is_superseded { found.commit.clamp(range.first.previous(), range.last) } else { range.last };
             let contested = found.slot_states.range(range.first..).take_while(|index| **index <= sure_through);
@@ -147,6 +151,12 @@ mod tests {
         assert_eq!(tail(&log(&[1, 2, 1], 2), PAXOS), [2, 3, 0, 1]);
         assert_eq!(tail(&log(&[1, 0, 0, 1, 2], 1), PAXOS), [1, 5, 2, 1]);
         assert_eq!(tail(&promise(log(&[1, 1, 1], 1), 2), PAXOS), [3, 3, 0, 0], "a promise replaces nothing");
+    }
+
+    #[test]
+    fn with_an_extended_hard_state_each_open_slot_is_a_hole() {
+        let hard_state = Some(HardState::default().encode_with(b"promises"));
+        assert_eq!(tail(&Inspection { hard_state, ..log(&[1, 1, 1], 1) }, PAXOS), [1, 3, 0, 2]);
     }
 
     #[test]

@@ -126,7 +126,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
             now,
             stepped_at: now,
             leadership,
-            appends_at_any_node: config.order(Self::ENGINES).in_era(leadership.ballot.era()).appends_at_any_node,
+            appends_at_any_node: false,
             was_disk_stalled: false,
             forward_queue: ForwardQueue::default(),
             kept: KeptCommands::default(),
@@ -155,6 +155,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
             protocol,
             config,
         };
+        engine.follow_era();
         engine.follow_leader();
         Ok(engine)
     }
@@ -370,7 +371,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         }
         let is_new_era = before.ballot.era() != ballot.era();
         if is_new_era {
-            self.appends_at_any_node = self.engines().in_era(ballot.era()).appends_at_any_node;
+            self.follow_era();
             self.end_kept_commands(before.ballot.era());
             self.suspicion = None;
         }
@@ -390,6 +391,13 @@ impl<P: Protocol> ProtocolEngine<P> {
         if self.is_leader() {
             self.ticker.start_accepting(self.now);
         }
+    }
+
+    /// Adopts the properties of the current era's engine.
+    fn follow_era(&mut self) {
+        let engine = self.engines().in_era(self.leadership.ballot.era());
+        self.appends_at_any_node = engine.appends_at_any_node;
+        self.apply_queue.set_ignores_noops(engine.has_implicit_noops);
     }
 
     /// Directs the kept commands to the current leader, and tells the ticker which timestamps come from this node.

@@ -199,7 +199,8 @@ impl<E: Engine> EngineCluster<E> {
 
     pub(crate) fn read(&mut self, node: NodeId, mode: ReadMode) -> RequestId {
         let id = self.next_id(node);
-        self.reads.insert(id, self.last_committed());
+        let last = self.committed.values().rfind(|entry| E::ENGINES.first().needs_quorum(&entry.payload));
+        self.reads.insert(id, last.map_or(LogIndex::ZERO, |entry| entry.index));
         self.step(node, Input::Read { id, mode });
         id
     }

@@ -83,7 +83,9 @@ impl<E: Engine> EngineCluster<E> {
             entry.index
         );
         let holds = |node| self.nodes.get(&node).is_some_and(|node| node.disk.holds(&stored));
-        assert!(self.founders.quorums().reached(holds), "{} is committed, but not on a majority of disks", entry.index);
+        let is_recoverable =
+            !E::ENGINES.first().needs_quorum(&stored.payload) || self.founders.quorums().reached(holds);
+        assert!(is_recoverable, "{} is committed, but not on a majority of disks", entry.index);
         if let Some(id) = entry.payload.request_id() {
             assert!(!self.completed.contains_key(&id), "{id} is executed twice");
             assert!(!self.rejected.contains_key(&id), "{id} is executed although it was rejected");

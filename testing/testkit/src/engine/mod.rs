@@ -44,7 +44,8 @@ macro_rules! engine_conformance {
             normal_operation: a_single_node_commits, all_nodes_apply_the_same_entries_in_order,
                 duplicated_messages_do_not_duplicate_commands,
                 a_follower_forwards_a_proposal_or_names_the_leader,
-                proposals_over_a_limit_are_rejected, a_minority_commits_nothing, an_idle_leader_appends_ticks;
+                proposals_over_a_limit_are_rejected, a_minority_commits_nothing, an_idle_leader_appends_ticks,
+                ticks_continue_while_a_follower_is_down;
             admin: leadership_is_transferred_on_request, an_added_learner_receives_the_log;
             reads: a_read_sees_acknowledged_writes, a_read_after_a_full_restart_sees_acknowledged_writes,
                 a_partitioned_leader_serves_no_stale_reads;

@@ -126,3 +126,14 @@ pub fn an_idle_leader_appends_ticks<E: Engine>(_: Capabilities) {
     cluster.propose_data(leader, Data::default());
     cluster.run_until("the command is committed", |cluster| cluster.last_committed() > before);
 }
+
+/// Checks that the log time advances while a follower is down. Otherwise no lease of an idle cluster would expire.
+pub fn ticks_continue_while_a_follower_is_down<E: Engine>(_: Capabilities) {
+    let mut cluster = EngineCluster::<E>::of(3);
+    let leader = cluster.await_leader();
+    cluster.stop(cluster.followers(leader)[0]);
+    cluster.step(leader, Input::SetTickInterval { every: Some(Duration::from_millis(20)) });
+    cluster.run_for(Duration::from_secs(2));
+    let last = cluster.committed.values().map(|entry| entry.log_time).max().unwrap_or_default();
+    assert!(last >= LogTime { millis: 1600 }, "the log time has advanced by only {} ms in two seconds", last.millis);
+}
