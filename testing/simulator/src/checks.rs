@@ -28,14 +28,14 @@ mod watches;
 
 use bytes::Bytes;
 use consensus_api::{
-    AppliedState, Ballot, EngineStatus, Entry, LogId, LogIndex, LogStore, Membership, NodeId, Rejection, RequestId,
-    SharedEntry, SnapshotManifest, StoreId, Write, WriteId, WriteQuorum,
+    AppliedState, Ballot, EngineSet, EngineStatus, Entry, LogId, LogIndex, LogStore, Membership, NodeId, Rejection,
+    RequestId, SharedEntry, SnapshotManifest, StoreId, Write, WriteId, WriteQuorum,
 };
 use kv_machine::mvcc;
 
 use crate::disk::Disk;
 use crate::exemptions::ExemptionCounts;
-use crate::protocol::{CarriedEntries, DurableClaims, Families, Family};
+use crate::protocol::{CarriedEntries, DurableClaims, Families};
 
 use accepted_slots::AcceptedSlots;
 use agreement::Agreement;
@@ -132,10 +132,31 @@ pub(crate) struct LogAfterInstall {
     pub(crate) new_last: LogIndex,
 }
 
+/// The names of the invariants that an engine breaks by design.
+#[derive(Clone, Copy, Debug)]
+struct Skipped(&'static [&'static str]);
+
+impl Skipped {
+    /// Removes a skipped violation. Filter each result by itself, so that it hides no other violation of the same event.
+    fn filter(self, found: Result<(), Violation>) -> Result<(), Violation> {
+        match found {
+            Err(Violation::Property { property, .. }) if self.0.contains(&property) => Ok(()),
+            found => found,
+        }
+    }
+
+    /// Returns the first violation that is not skipped.
+    fn first<const N: usize>(self, found: [Result<(), Violation>; N]) -> Result<(), Violation> {
+        found.into_iter().try_for_each(|found| self.filter(found))
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Checks {
     muted: bool,
-    skipped: &'static [&'static str],
+    skipped: Skipped,
+    /// The slot at which a violation was reported, if it concerns a single slot.
+    pub(crate) violated_slot: Option<LogIndex>,
     pub(crate) exemptions: ExemptionCounts,
     agreement: Agreement,
     chosen: Chosen,
@@ -170,7 +191,8 @@ impl Checks {
     pub(crate) fn new(families: Families, founders: Membership, window: u64) -> Checks {
         Checks {
             muted: false,
-            skipped: &[],
+            skipped: Skipped(&[]),
+            violated_slot: None,
             exemptions: ExemptionCounts::default(),
             agreement: Agreement::default(),
             chosen: Chosen::new(families),
@@ -192,6 +214,12 @@ impl Checks {
             copies: Copies::default(),
             watches: Watches::default(),
         }
+    }
+
+    /// Lets these engines say which entries are recoverable without a quorum.
+    pub(crate) fn of_engines(mut self, engines: EngineSet) -> Checks {
+        self.configurations.engines = Some(engines);
+        self
     }
 
     /// Returns the number of epochs that have had a leader.
@@ -221,13 +249,16 @@ impl Checks {
 
     /// Reports no violations of these invariants. Without "chosen", an entry counts as chosen once a node commits it.
     pub(crate) fn skip(&mut self, invariants: &'static [&'static str]) {
-        self.skipped = invariants;
+        self.skipped = Skipped(invariants);
         self.configurations.follows_commits = invariants.contains(&"chosen");
     }
 
     fn report(&self, found: Result<(), Violation>) -> Result<(), Violation> {
-        let is_skipped = matches!(&found, Err(Violation::Property { property, .. }) if self.skipped.contains(property));
-        if self.muted || is_skipped { Ok(()) } else { found }
+        if self.muted { Ok(()) } else { self.skipped.filter(found) }
+    }
+
+    fn report_at(&mut self, slot: LogIndex, found: Result<(), Violation>) -> Result<(), Violation> {
+        self.report(found).inspect_err(|_| self.violated_slot = Some(slot))
     }
 
     /// Records a node's restart. The node keeps only what it has written.
@@ -242,7 +273,7 @@ impl Checks {
         // Recovery may have moved the base up to the tables' applied index.
         self.log_matching.started(node, disk.base());
         let (order, ballots) = (self.apply_order.started(node, applied), self.ballots.started(node, status));
-        self.report(order.and(ballots).and(recovered))
+        self.report(self.skipped.first([order, ballots, recovered]))
     }
 
     /// Checks that recovery keeps the entries above the base, as after a snapshot installation: the crash may have
@@ -259,10 +290,10 @@ impl Checks {
         // entries later (figure 8).
         let is_hidden = self.log_matching.waits_for_engine(node) && lower.is_none();
         let era = self.ballots.on_disk(node).era();
-        if !self.families.is_raft(era) {
+        if self.families.keeps_slots(era) {
             let entries: Vec<SharedEntry> = entries.into_iter().filter(|entry| entry.ballot.era() == era).collect();
             self.accepted_slots.trimmed(node, base.index);
-            self.accepted_slots.started(node, &entries)?;
+            self.skipped.filter(self.accepted_slots.started(node, &entries))?;
         }
         // The entries of an era that the tables have left are void.
         if is_hidden || status.ballot.era() > era { Ok(()) } else { self.installation.log_after_install(node, &log) }
@@ -316,7 +347,7 @@ impl Checks {
         write: &Write,
         disks: &[IdentifiedDisk<'_>],
     ) -> Result<(), Violation> {
-        if self.families.contains(Family::QuePaxa) {
+        if self.families.may_report_decisions() {
             self.decisions.write_issued(node, write);
         }
         let Some(term) = self.configurations.write_issued(node, write) else { return Ok(()) };
@@ -325,8 +356,11 @@ impl Checks {
     }
 
     pub(crate) fn stepped(&mut self, node: NodeId, status: &EngineStatus) -> Result<(), Violation> {
-        let found = self.leadership.stepped(node, status).and_then(|()| self.ballots.stepped(node, status));
-        let found = found.and(self.configurations.stepped(node, status));
+        let found = self.skipped.first([
+            self.leadership.stepped(node, status),
+            self.ballots.stepped(node, status),
+            self.configurations.stepped(node, status),
+        ]);
         self.report(found)
     }
 
@@ -343,15 +377,20 @@ impl Checks {
     fn check_write(&mut self, owner: Identity, write: &Write, disks: &[IdentifiedDisk<'_>]) -> Result<(), Violation> {
         let (node, _) = owner;
         let era = self.ballots.on_disk(node).era();
-        self.ballots.written(node, write)?;
-        self.chosen.written(owner, self.ballots.on_disk(node), write, (&mut self.configurations, disks))?;
-        self.log_matching.written(node, write)?;
+        self.skipped.filter(self.ballots.written(node, write))?;
+        self.skipped.filter(self.chosen.written(
+            owner,
+            self.ballots.on_disk(node),
+            write,
+            (&mut self.configurations, disks),
+        ))?;
+        self.skipped.filter(self.log_matching.written(node, write))?;
         if self.ballots.on_disk(node).era() > era {
             self.accepted_slots.era_entered(node, self.ballots.on_disk(node).era(), write);
-        } else if !self.families.is_raft(era) {
-            self.accepted_slots.written(node, write, &self.configurations)?;
+        } else if self.families.keeps_slots(era) {
+            self.skipped.filter(self.accepted_slots.written(node, write, &self.configurations))?;
         }
-        durability::written(write, self.agreement.committed(), (&self.configurations, disks))
+        self.skipped.filter(durability::written(write, self.agreement.committed(), (&self.configurations, disks)))
     }
 
     /// Checks an outgoing message. `commit` is the sender's commit index.
@@ -362,10 +401,10 @@ impl Checks {
         claims: &DurableClaims,
         carried: Option<&CarriedEntries<'_>>,
     ) -> Result<(), Violation> {
-        let mut found = self
-            .durable_before_send
-            .sent(node_disk, commit, claims, &self.configurations)
-            .and_then(|()| self.accepted_slots.sent(node_disk.0, commit, claims));
+        let mut found = self.skipped.first([
+            self.durable_before_send.sent(node_disk, commit, claims, &self.configurations),
+            self.accepted_slots.sent(node_disk.0, commit, claims),
+        ]);
         if let Some(carried) = carried {
             self.durable_before_send.record_leader_log(carried);
             found = found.and_then(|()| self.log_matching.sent(node_disk.0, carried));
@@ -379,7 +418,9 @@ impl Checks {
         entries: &[SharedEntry],
         disks: &[IdentifiedDisk<'_>],
     ) -> Result<(), Violation> {
-        let found = entries.iter().try_for_each(|entry| self.check_commit(node_disk, entry, disks));
+        let found = entries.iter().try_for_each(|entry| {
+            self.check_commit(node_disk, entry, disks).inspect_err(|_| self.violated_slot = Some(entry.index))
+        });
         self.report(found)
     }
 
@@ -391,14 +432,14 @@ impl Checks {
     ) -> Result<(), Violation> {
         let (emitted, entry) = (entry, &self.stored_entry(node_disk, entry)?);
         let is_new = self.agreement.committed_by(node_disk.0, entry)?;
-        durability::applied(node_disk, entry)?;
+        self.skipped.filter(durability::applied(node_disk, entry))?;
         if is_new {
             if self.configurations.follows_commits {
-                self.chosen.assume(entry, &mut self.configurations)?;
+                self.skipped.filter(self.chosen.assume(entry, &mut self.configurations))?;
             }
-            self.chosen.committed(node_disk.0, entry)?;
-            durability::on_a_quorum(entry, (&self.configurations, disks))?;
-            self.requests.committed(emitted)?;
+            self.skipped.filter(self.chosen.committed(node_disk.0, entry))?;
+            self.skipped.filter(durability::on_a_quorum(entry, (&self.configurations, disks)))?;
+            self.skipped.filter(self.requests.committed(emitted))?;
         }
         Ok(())
     }
@@ -474,7 +515,7 @@ impl Checks {
     ) -> Result<(), Violation> {
         let order = self.apply_order.installed(node, state.position.index);
         let members = self.configurations.applied_at(state.position.index);
-        let found = order.and(self.installation.installed(node, manifest, state, &members));
+        let found = self.skipped.first([order, self.installation.installed(node, manifest, state, &members)]);
         self.report(found)
     }
 
@@ -518,7 +559,11 @@ impl Checks {
     }
 
     pub(crate) fn read_served(&mut self, id: RequestId, served: LogIndex) -> Result<(), Violation> {
-        let found = self.reads.served(id, served);
+        // Later reads need not see the no-ops that are on no quorum.
+        let is_implicit =
+            |index: &LogIndex| self.chosen.at(*index).is_some_and(|it| !self.configurations.needs_quorum(it));
+        let visible = (0..=served.0).rev().map(LogIndex).find(|index| !is_implicit(index));
+        let found = self.reads.served(id, visible.unwrap_or_default());
         self.report(found)
     }
 

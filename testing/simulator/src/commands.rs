@@ -1,5 +1,6 @@
 //! The subcommands of `simulator`.
 
+mod added;
 pub mod check;
 pub mod first_failure;
 pub mod model;
@@ -11,6 +12,8 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{Subcommand, ValueEnum};
+
+pub use self::added::AddedEngines;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum Command {

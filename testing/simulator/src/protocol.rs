@@ -5,6 +5,7 @@ mod any_engine;
 mod any_message;
 pub(crate) mod describe;
 pub(crate) mod entry_data;
+mod general;
 mod paxos;
 mod quepaxa;
 mod raft;
@@ -21,11 +22,15 @@ use engine_core::{EngineMessage, ProtocolEngine};
 
 pub(crate) use any_engine::{AnyCore, EngineKind, Recovery};
 pub use any_message::{AnyMessage, DescribedMessage};
+pub use general::General;
 pub use switchable::Switching;
 
 /// The protocol whose invariants an engine satisfies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Family {
+    /// Only what `consensus-api` promises: agreement, durability, linearizability and progress. A value counts as chosen when
+    /// a node commits it, and a membership change takes effect in the next slot.
+    General,
     /// All ballots of a round are one epoch, and a leader may remove the end of a log.
     Raft,
     /// Each ballot is an epoch, and a value is chosen once a quorum has accepted it under one ballot.
@@ -53,6 +58,25 @@ impl Families {
 
     pub(crate) fn is_quepaxa(self, era: Era) -> bool {
         self.of(era) == Family::QuePaxa
+    }
+
+    pub(crate) fn is_general(self, era: Era) -> bool {
+        self.of(era) == Family::General
+    }
+
+    /// Returns whether only the nodes' commit indexes show what is chosen, because the ballots on their disks do not.
+    pub(crate) fn reports_decisions(self, era: Era) -> bool {
+        self.is_quepaxa(era) || self.is_general(era)
+    }
+
+    /// Returns whether any era [reports its decisions](Self::reports_decisions).
+    pub(crate) fn may_report_decisions(self) -> bool {
+        self.contains(Family::QuePaxa) || self.contains(Family::General)
+    }
+
+    /// Returns whether an acceptor must keep each slot under a ballot that never decreases.
+    pub(crate) fn keeps_slots(self, era: Era) -> bool {
+        matches!(self.of(era), Family::Paxos | Family::QuePaxa)
     }
 
     pub(crate) fn contains(self, family: Family) -> bool {

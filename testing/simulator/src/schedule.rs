@@ -11,6 +11,7 @@
 mod availability;
 mod convergence;
 mod expiry;
+mod explanation;
 mod knobs;
 mod latency;
 mod leader_changes;
@@ -28,6 +29,8 @@ use crate::faults::plan::FaultPlan;
 use crate::protocol::{EngineKind, Protocol};
 use crate::transcript;
 
+pub use explanation::explain;
+pub(crate) use explanation::explain_with;
 pub use knobs::Knobs;
 pub use outcome::{AvailabilityCounts, Failure, Operations, Report};
 pub(crate) use recorded::record_case;
@@ -157,6 +160,8 @@ fn run_plan_with_trace(
             engine: engine.label,
             case: case.clone(),
             what,
+            slot: None,
+            command: format!("cargo run --bin simulator -- --engine {}", engine.label),
             knobs: Box::new(knobs.clone()),
             plan: plan.clone(),
             events,
@@ -177,5 +182,7 @@ fn run_plan_with_trace(
         Err(panic) => panic_text(&*panic),
     };
     let events = transcript::timed_lines(&run.world.trace().take());
-    (Err(failure(what, events, run.clients.history().to_vec())), Vec::new())
+    let mut failure = failure(what, events, run.clients.history().to_vec());
+    failure.slot = run.world.checks.violated_slot;
+    (Err(failure), Vec::new())
 }

@@ -7,7 +7,7 @@
 //!     2 → 1 Vote 1.1 granted               a sent message; a lost one is struck through
 //! ```
 
-use consensus_api::{MonoTime, NodeId, ReadMode, Role, RoleChange, Write, decode_ballot};
+use consensus_api::{HardState, MonoTime, NodeId, ReadMode, Role, RoleChange, Write, decode_ballot};
 
 use crate::checks::{SessionNews, StoreNews};
 use crate::faults::ResidualFault;
@@ -22,6 +22,9 @@ fn write(write: &Write) -> String {
             Ok(ballot) => format!("ballot {ballot}"),
             Err(error) => error.to_string(),
         });
+    }
+    if write.hard_state.as_deref().and_then(HardState::extension).is_some() {
+        parts.push("protocol state".to_owned());
     }
     if let Some(index) = write.remove_from {
         parts.push(format!("remove {index}…"));

@@ -232,7 +232,8 @@ impl World {
             nodes: nodes.collect(),
             network: Network::new(config.all_nodes(), config.links),
             queue: EventQueue::new(),
-            checks: Checks::new(engine.families, config.founders(), config.options.number(&RECONFIGURATION_WINDOW)),
+            checks: Checks::new(engine.families, config.founders(), config.options.number(&RECONFIGURATION_WINDOW))
+                .of_engines(engine.engines),
             trace: Trace::new(config.trace_max),
             recorder: None,
             atlas: FaultAtlas::new(config.founders(), config.write_quorum),

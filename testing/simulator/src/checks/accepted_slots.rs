@@ -26,7 +26,7 @@ impl AcceptedSlots {
 
     /// Records the write with which a node enters an era. The slots of earlier eras no longer count.
     pub(super) fn era_entered(&mut self, node: NodeId, era: Era, write: &Write) {
-        let entries = write.entries.iter().filter(|entry| entry.ballot.era() == era && !self.families.is_raft(era));
+        let entries = write.entries.iter().filter(|entry| entry.ballot.era() == era && self.families.keeps_slots(era));
         let slots = entries.map(|entry| (entry.index, entry.ballot)).collect();
         self.accepted.insert(node, slots);
     }

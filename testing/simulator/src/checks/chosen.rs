@@ -53,7 +53,8 @@ impl Chosen {
                 return violated!("eras", "node {} accepts {entry:?} before the start of its era", owner.0);
             }
             // The entry is void, is copied by a node that leaves its era, or proves nothing.
-            if era < configurations.era_at(entry.index) || era < promised.era() || self.families.is_quepaxa(era) {
+            if era < configurations.era_at(entry.index) || era < promised.era() || self.families.reports_decisions(era)
+            {
                 continue;
             }
             if self.families.is_raft(era) && entry.ballot.round != promised.round {

@@ -4,7 +4,7 @@
 //!   Raft          the latest configuration in the leader's log, at once (thesis §4.1)
 //!   Multi-Paxos   slot s: the latest configuration chosen in slots up to s − α (Lamport, The Part-Time Parliament),
 //!                 or up to s − 1 if it has the voters and stores of the one before, and changes are immediate
-//!   QuePaxa       slot s: the latest configuration chosen in slots up to s − 1
+//!   others        slot s: the latest configuration chosen in slots up to s − 1
 //! ```
 //!
 //! A change must name the version that follows the current version. Otherwise it is void at every node. A StopSign is
@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use consensus_api::{
-    AppliedMembership, AppliedState, Ballot, EngineStatus, Entry, Epoch, Era, LogIndex, Membership, NodeId, Payload,
-    Role, SharedEntry, Write, WriteQuorum,
+    AppliedMembership, AppliedState, Ballot, EngineSet, EngineStatus, Entry, Epoch, Era, LogIndex, Membership, NodeId,
+    Payload, Role, SharedEntry, Write, WriteQuorum,
 };
 
 use super::{Families, Identity, Violation, violated};
@@ -49,6 +49,8 @@ pub(crate) struct Configurations {
     /// successor is committed.
     pub(super) follows_commits: bool,
     pub(super) write_quorum: WriteQuorum,
+    /// The engines, which say what is recoverable without a quorum.
+    pub(super) engines: Option<EngineSet>,
     /// Multi-Paxos: a change that alters no quorum takes effect in the next slot.
     pub(super) immediate_changes: bool,
 }
@@ -85,6 +87,7 @@ impl Configurations {
             last_led: BTreeMap::new(),
             follows_commits: false,
             write_quorum: WriteQuorum::Majority,
+            engines: None,
             immediate_changes: false,
         };
         configurations.add_members(&founders);
@@ -118,6 +121,11 @@ impl Configurations {
         self.families.is_quepaxa(ballot.era()) && ballot.round < self.ballot_at(index).round
     }
 
+    /// Returns whether a committed entry must be on a write quorum of disks.
+    pub(super) fn needs_quorum(&self, entry: &Entry) -> bool {
+        self.engines.is_none_or(|engines| engines.in_era(self.era_at(entry.index)).needs_quorum(&entry.payload))
+    }
+
     fn era_base(&self, era: Era) -> LogIndex {
         self.stop_signs.iter().take(era.number as usize).next_back().map_or(LogIndex::ZERO, |(index, _)| *index)
     }
@@ -127,7 +135,7 @@ impl Configurations {
         if since == LogIndex::ZERO || self.families.is_raft(self.era_at(since)) {
             return 0;
         }
-        if self.families.is_quepaxa(self.era_at(since)) {
+        if self.families.reports_decisions(self.era_at(since)) {
             return 1;
         }
         let change = self.chosen.windows(2).rev().find(|pair| pair[1].0 == since);
@@ -228,7 +236,7 @@ impl Configurations {
             let moved_max = usize::from(self.write_quorum == WriteQuorum::Majority);
             let is_one_step = match (self.families.of(entry.ballot.era()), before.is_joint()) {
                 (Family::Paxos, _) => is_in_force,
-                (Family::QuePaxa, _) => !members.is_joint(),
+                (Family::QuePaxa | Family::General, _) => !members.is_joint(),
                 (Family::Raft, true) => moved == 0 && !members.is_joint(),
                 (Family::Raft, false) => {
                     moved <= moved_max || (members.is_joint() && members.outgoing == before.voters)

@@ -1,5 +1,6 @@
 //! One value is decided in each slot of QuePaxa (Tennage et al., SOSP 2023, §4.2). Ballots do not show which, because
 //! one ballot covers the values of several proposers. So an entry counts as chosen once a node's commit index passes it.
+//! The same holds for the [general family](crate::Family::General), which has no epochs.
 //!
 //! ```text
 //!   the first node passes a slot    the entry is of the slot's epoch, and on a majority of the slot's voters' disks
@@ -17,7 +18,6 @@ use consensus_api::{Entry, LogIndex, LogStore, NodeId, Payload, SharedEntry, Wri
 use super::hedged::HedgedCommands;
 use super::{Checks, IdentifiedDisk, NodeDisk, Violation, durability, same_value, violated};
 use crate::disk::Disk;
-use crate::protocol::Family;
 
 #[derive(Debug, Default)]
 pub(crate) struct Decisions {
@@ -105,7 +105,7 @@ impl Decisions {
 impl Checks {
     /// Records the log with which a node starts. Its tables have applied everything up to `applied`.
     pub(crate) fn log_recovered(&mut self, (node, disk): NodeDisk<'_>, applied: LogIndex) {
-        if self.families.contains(Family::QuePaxa) {
+        if self.families.may_report_decisions() {
             let mut log = IssuedLog { checked: applied, ..IssuedLog::default() };
             log.extend(&disk.durable_entries());
             self.decisions.logs.insert(node, log);
@@ -120,12 +120,12 @@ impl Checks {
         disks: &[IdentifiedDisk<'_>],
     ) -> Result<(), Violation> {
         while let Some((slot, entry)) = self.decisions.next_slot(node, commit) {
-            if self.families.is_quepaxa(self.configurations.era_at(slot)) {
+            if self.families.reports_decisions(self.configurations.era_at(slot)) {
                 let found = match entry {
                     Some(entry) => self.check_decision(node, &entry, disks),
                     None => violated!("chosen", "node {node} has commit index {commit}, but no entry at {slot}"),
                 };
-                self.report(found)?;
+                self.report_at(slot, found)?;
             }
         }
         Ok(())
@@ -146,10 +146,16 @@ impl Checks {
         }
         let (epoch, (_, members)) =
             (self.configurations.ballot_at(entry.index), self.configurations.config_at(entry.index));
-        self.decisions.count_hedge(entry);
+        let has_epochs = self.families.is_quepaxa(epoch.era());
+        if has_epochs {
+            self.decisions.count_hedge(entry);
+        }
         let chosen = self.chosen.assume(entry, &mut self.configurations);
-        if entry.ballot.round != epoch.round {
+        if has_epochs && entry.ballot.round != epoch.round {
             return violated!("chosen", "node {node} decides {entry:?}, but the slot belongs to epoch {epoch}");
+        }
+        if !self.configurations.needs_quorum(entry) {
+            return chosen;
         }
         let write_quorum = self.configurations.write_quorum;
         durability::on_a_quorum_of(entry, std::iter::once(&members), write_quorum, disks).and(chosen)
@@ -162,7 +168,7 @@ impl Checks {
         emitted: &SharedEntry,
     ) -> Result<SharedEntry, Violation> {
         let is_noop = emitted.payload == Payload::Noop;
-        let stored = if self.families.is_quepaxa(self.configurations.era_at(emitted.index)) {
+        let stored = if self.families.reports_decisions(self.configurations.era_at(emitted.index)) {
             self.chosen.at(emitted.index).cloned()
         } else {
             disk.durable_entry(emitted.index).filter(|_| is_noop)

@@ -23,6 +23,9 @@ pub(super) fn on_a_quorum(
     entry: &Entry,
     (configurations, disks): (&Configurations, &[IdentifiedDisk<'_>]),
 ) -> Result<(), Violation> {
+    if !configurations.needs_quorum(entry) {
+        return Ok(());
+    }
     let candidates = configurations.held_by(entry.index).chain(configurations.appended_after(entry));
     on_a_quorum_of(entry, candidates, configurations.write_quorum, disks)
 }

@@ -55,7 +55,8 @@ impl Installation {
                 "node {node} keeps its log up to {new_last}, but its entry at {through} has ballot {old_ballot}, while the snapshot has ballot {}",
                 base.ballot
             ),
-            None if new_last < old_last => {
+            // In general, a snapshot may end the consensus instance to which the later entries belong.
+            None if new_last < old_last && !self.families.is_general(base.ballot.era()) => {
                 violated!(
                     "installation",
                     "node {node} installs a snapshot at {through}, and its log shrinks from {old_last} to {new_last}"

@@ -107,7 +107,9 @@ impl LogMatching {
 
     fn check_value(&mut self, node: NodeId, entry: &SharedEntry) -> Result<(), Violation> {
         let (index, ballot) = (entry.index, entry.ballot);
-        if self.families.is_quepaxa(ballot.era()) && ballot.node == NodeId::NONE {
+        if self.families.is_general(ballot.era())
+            || self.families.is_quepaxa(ballot.era()) && ballot.node == NodeId::NONE
+        {
             return Ok(());
         }
         let key = (index, self.families.epoch_of(ballot));

@@ -17,6 +17,7 @@ use consensus_api::{Data, LogStore, LogTime, Member, Membership, MonoTime, Paylo
 use kv_machine::{Change, Item, KeyRange};
 
 use super::*;
+use crate::protocol::Family;
 
 const ONE: NodeId = NodeId(1);
 const TWO: NodeId = NodeId(2);
@@ -339,4 +340,12 @@ fn a_watch_gets_every_change_once_and_in_order() {
     finds(gets(&all, (4, 9), &[]), "watches");
     let skips = checks.watches.applied(ONE, vec![change(5)], 5);
     finds(skips, "watches");
+}
+
+#[test]
+fn a_skipped_violation_hides_no_other_violation_of_the_same_write() {
+    let mut scene = Scene::new(Family::Paxos);
+    scene.checks.skip(&["ballots"]);
+    scene.write(ONE, put_in(2, vec![entry(1, 1, 1)])).expect("no violation");
+    finds(scene.write(ONE, put_in(1, vec![entry(1, 1, 2)])), "log matching");
 }

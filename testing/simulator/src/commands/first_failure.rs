@@ -19,6 +19,13 @@ pub struct Args {
     /// The engine to run
     #[arg(long, value_enum, ignore_case = true)]
     engine: Engine,
+    #[command(flatten)]
+    options: Options,
+}
+
+// The arguments that do not depend on the program's engines.
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct Options {
     /// The range of seeds to run; END is excluded
     #[arg(long, value_name = "FIRST..END", default_value = "1..1001", value_parser = seeds)]
     seeds: Range<u64>,
@@ -41,14 +48,18 @@ enum Engine {
 
 /// Prints `SEED: failure` and returns a failure code, if a seed fails.
 pub fn run(args: Args) -> ExitCode {
-    // The failure of a run contains the panic's message.
-    std::panic::set_hook(Box::new(|_| {}));
     let engine = match args.engine {
         Engine::Raft => EngineKind::of::<Raft>(),
         Engine::Paxos => EngineKind::of::<MultiPaxos>(),
         Engine::Quepaxa => EngineKind::of::<QuePaxa>(),
         Engine::Switch => EngineKind::of::<Switching>(),
     };
+    run_engine(args.options, engine)
+}
+
+pub(super) fn run_engine(args: Options, engine: EngineKind) -> ExitCode {
+    // The failure of a run contains the panic's message.
+    std::panic::set_hook(Box::new(|_| {}));
     let failure_in = if args.clients_alone { check_clients_only } else { failure_of };
     let mut cases =
         args.seeds.map(Case::of_seed).map(|case| Case { profile: args.profile.unwrap_or(case.profile), ..case });

@@ -15,18 +15,31 @@ use crate::script::{Script, ScriptFile};
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
+    /// The engine to run [default: each, or switch if the script has a `switch` command]
+    #[arg(long, value_enum, ignore_case = true)]
+    engine: Option<Engine>,
+    #[command(flatten)]
+    options: Options,
+}
+
+// The arguments that do not depend on the program's engines.
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct Options {
     /// The script, such as docs/tour/election; docs/tour.md describes the language
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Write a message diagram of each engine to this HTML file, instead of printing the transcript
     #[arg(long, value_name = "FILE.html")]
     page: Option<PathBuf>,
-    /// The engine to run [default: each, or switch if the script has a `switch` command]
-    #[arg(long, value_enum, ignore_case = true)]
-    engine: Option<Engine>,
 }
 
 pub fn run(args: Args) -> ExitCode {
+    run_engines(&args.options, |file| {
+        args.engine.unwrap_or(if file.switches() { Engine::Switch } else { Engine::Each }).kinds()
+    })
+}
+
+pub(super) fn run_engines(args: &Options, engines_for: impl FnOnce(&ScriptFile) -> Vec<EngineKind>) -> ExitCode {
     // The failure of a command contains the panic's message.
     std::panic::set_hook(Box::new(|_| {}));
     if let Err(error) = super::check_page(args.page.as_deref(), &args.file) {
@@ -36,7 +49,7 @@ pub fn run(args: Args) -> ExitCode {
         Ok(file) => file,
         Err(error) => return report_error(&error, ExitCode::from(UNUSABLE)),
     };
-    let engines = args.engine.unwrap_or(if file.switches() { Engine::Switch } else { Engine::Each }).kinds();
+    let engines = engines_for(&file);
     match &args.page {
         Some(path) => write_page(Page::of_file(file), &engines, path),
         None => print_transcript(&file, &engines),

@@ -19,7 +19,7 @@ use super::totals::Totals;
 use crate::diagram::{Page, PageError};
 use crate::faults::Profile;
 use crate::protocol::{EngineKind, Switching};
-use crate::schedule::{Case, Failure, replay_with, run_case_with};
+use crate::schedule::{Case, Failure, explain_with, replay_with, run_case_with};
 
 /// The maximum number of failures that are printed in full. Each further failure gets one line.
 const FAILURES_PRINTED_MAX: u64 = 5;
@@ -29,6 +29,13 @@ pub struct Args {
     /// The engine to run
     #[arg(long, value_enum, ignore_case = true, default_value = "each")]
     engine: Engine,
+    #[command(flatten)]
+    options: Options,
+}
+
+// The arguments that do not depend on the program's engines.
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct Options {
     /// The range of seeds to run; END is excluded
     #[arg(long, value_name = "FIRST..END", default_value = "1..1001", value_parser = seeds)]
     seeds: Range<u64>,
@@ -50,6 +57,9 @@ pub struct Args {
     /// Write a message diagram of the events before the first violation to this HTML file; requires --seed
     #[arg(long, value_name = "FILE.html", requires = "seed", conflicts_with = "trace")]
     page: Option<PathBuf>,
+    /// Remove the faults that a failure does not need, and print the history of the violated slot; requires --seed
+    #[arg(long, requires = "seed", conflicts_with_all = ["trace", "page"])]
+    explain: bool,
     /// The folder for each failed run's trace, history and HTML page
     #[arg(long, value_name = "FOLDER", default_value = "simulator-failures")]
     failures: PathBuf,
@@ -81,7 +91,7 @@ pub(super) fn seeds(text: &str) -> Result<Range<u64>, String> {
     if range.is_empty() { Err(usage()) } else { Ok(range) }
 }
 
-impl Args {
+impl Options {
     fn case(&self, seed: u64) -> Case {
         let drawn = Case::of_seed(seed);
         let profile = self.profile.unwrap_or(drawn.profile);
@@ -108,19 +118,37 @@ impl Engine {
 }
 
 pub fn run(args: Args) -> ExitCode {
+    run_engines(&args.options, &args.engine.kinds(), None)
+}
+
+/// Runs the seeds. `command` runs these engines, if they are not built in.
+pub(super) fn run_engines(args: &Options, engines: &[EngineKind], command: Option<&str>) -> ExitCode {
     // The failure of a run contains the panic's message.
     std::panic::set_hook(Box::new(|_| {}));
     if let Some((seed, path)) = args.seed.zip(args.page.as_ref()) {
-        return write_page(Page::of_case(args.case(seed)), &args.engine.kinds(), path);
+        return write_page(Page::of_case(args.case(seed)), engines, path);
     }
-    if args.trace { trace(&args) } else { run_all(&args) }
+    if args.explain {
+        return print_explanation(&args.case(args.seed.unwrap_or_default()), engines);
+    }
+    if args.trace { trace(args, engines) } else { run_all(args, engines, command) }
 }
 
-fn trace(args: &Args) -> ExitCode {
+fn print_explanation(case: &Case, engines: &[EngineKind]) -> ExitCode {
+    let mut code = ExitCode::SUCCESS;
+    for &engine in engines {
+        let failure = run_case_with(engine, case).err().inspect(|_| code = ExitCode::FAILURE);
+        let text = failure.map_or("passes.".to_owned(), |failure| format!("fails. {}", explain_with(engine, failure)));
+        let _ = writeln!(io::stdout(), "{} {case} {text}", engine.label);
+    }
+    code
+}
+
+fn trace(args: &Options, engines: &[EngineKind]) -> ExitCode {
     let case = args.case(args.seed.unwrap_or_default());
     let mut code = ExitCode::SUCCESS;
     let mut out = io::stdout().lock();
-    for engine in args.engine.kinds() {
+    for &engine in engines {
         let (outcome, events) = replay_with(engine, &case);
         // Ignores a closed pipe: the other engines must still run.
         let _ = events.iter().try_for_each(|event| writeln!(out, "{event}"));
@@ -135,9 +163,8 @@ fn trace(args: &Args) -> ExitCode {
     code
 }
 
-fn run_all(args: &Args) -> ExitCode {
+fn run_all(args: &Options, engines: &[EngineKind], command: Option<&str>) -> ExitCode {
     let range = args.seed.map_or_else(|| args.seeds.clone(), |seed| seed..seed.saturating_add(1));
-    let engines = args.engine.kinds();
     let bar = ProgressBar::new((range.end - range.start) * engines.len() as u64);
     if let Ok(style) = ProgressStyle::with_template("{bar:40} {pos}/{len} runs, {per_sec}, {eta} left  {msg}") {
         bar.set_style(style);
@@ -149,7 +176,7 @@ fn run_all(args: &Args) -> ExitCode {
             if seed >= range.end {
                 return;
             }
-            for &engine in &engines {
+            for &engine in engines {
                 let outcome = run_case_with(engine, &args.case(seed));
                 let failures = {
                     let mut totals = totals.lock().unwrap_or_else(PoisonError::into_inner);
@@ -157,7 +184,10 @@ fn run_all(args: &Args) -> ExitCode {
                     totals.failures
                 };
                 bar.inc(1);
-                if let Err(failure) = outcome {
+                if let Err(mut failure) = outcome {
+                    if let Some(command) = command {
+                        command.clone_into(&mut failure.command);
+                    }
                     bar.set_message(format!("{failures} failed"));
                     if failures <= FAILURES_PRINTED_MAX {
                         bar.suspend(|| print_result(&failure, engine, &args.failures));

@@ -48,6 +48,10 @@ impl Run {
         if self.knobs.steady_load_interval.is_none() || kind == RequestKind::QuorumRead {
             return Ok(());
         }
+        // The general contract has no latency. In Mencius, for example, every slot waits for the slowest node that runs.
+        if self.world.engine.families.is_general(self.world.era()) {
+            return Ok(());
+        }
         let (now, admin_events) = (self.world.now(), self.world.request_log.admin_events);
         let window = self.availability.windows.remove(&(node, kind));
         // The packets that a slow link has queued may still be arriving, and their sender is followed until then.

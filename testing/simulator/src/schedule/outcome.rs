@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use consensus_api::EngineName;
+use consensus_api::{EngineName, LogIndex};
 use linearizability::Operation;
 
 use crate::exemptions::ExemptionCounts;
@@ -73,6 +73,10 @@ pub struct Failure {
     pub case: Case,
     /// The violation: the name of the invariant, a colon and the details.
     pub what: String,
+    /// The slot that the violation concerns, if it concerns a single slot.
+    pub slot: Option<LogIndex>,
+    /// The command that runs this engine in the simulator.
+    pub command: String,
     pub knobs: Box<Knobs>,
     pub plan: FaultPlan,
     pub events: Vec<String>,
@@ -92,8 +96,8 @@ impl fmt::Display for Failure {
             writeln!(f, "{line}")?;
         }
         write!(f, "{:#?}\n{}\n{} {}: {}\nto reproduce: ", self.knobs, self.plan, self.engine, self.case, self.what)?;
-        writeln!(f, "cargo run --bin simulator -- --engine {} {} --trace", self.engine, self.case.flags())?;
-        write!(f, "for a message diagram, replace --trace with --page FILE.html")
+        writeln!(f, "{} {} --trace", self.command, self.case.flags())?;
+        write!(f, "replace --trace with --explain for the history of the slot, or with --page FILE.html for a diagram")
     }
 }
 

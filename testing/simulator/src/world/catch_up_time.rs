@@ -66,9 +66,10 @@ impl World {
         self.round_trip() + self.config.cpu.of(1, bytes)
     }
 
-    /// Returns the time to commit a batch that has had to wait. QuePaxa hedges such a batch, which takes three steps.
+    /// Returns the time to commit a batch that has had to wait. QuePaxa hedges such a batch, which takes three steps. So does the
+    /// recovery of a slot in other protocols with several proposers.
     pub(crate) fn commit_time(&self) -> Duration {
-        self.round_trip() * if self.engine.families.is_quepaxa(self.era()) { SLOW_PATH_STEPS } else { 1 }
+        self.round_trip() * if self.engine.families.reports_decisions(self.era()) { SLOW_PATH_STEPS } else { 1 }
     }
 
     /// Returns the time that these nodes need to catch up, and to complete the requests that wait at any node.

@@ -21,7 +21,7 @@ use replica::core::ActionHandler;
 use crate::checks::Violation;
 use crate::faults::plan::CrashPoint;
 use crate::network::{SendOutcome, SpanUs};
-use crate::protocol::{AnyMessage, Family};
+use crate::protocol::AnyMessage;
 use crate::trace::{DropReason, Event, Packet};
 use crate::world::event_queue::Task;
 use crate::world::responses::Response;
@@ -107,9 +107,9 @@ impl World {
         Ok(())
     }
 
-    /// Checks the slots of QuePaxa that the node's commit index has passed. The node must have issued its writes.
+    /// Checks the slots that the node's commit index has passed. The node must have issued its writes.
     pub(super) fn check_decisions(&mut self, id: NodeId) -> Result<(), Violation> {
-        if !self.engine.families.contains(Family::QuePaxa) {
+        if !self.engine.families.may_report_decisions() {
             return Ok(());
         }
         let Some(status) = self.status(id) else { return Ok(()) };

@@ -1,0 +1,102 @@
+//! Runs any protocol in the simulator without a description of its messages.
+
+use std::hash::Hash;
+use std::sync::Arc;
+
+use consensus_api::{
+    EngineConfig, EngineError, EngineInfo, EngineStatus, Leadership, LogTime, Membership, MonoTime, NodeId, Payload,
+    Protocol, ProtocolInput, ProtocolOutput, ReadMode, Recovered, Rejection, RequestId, Rollback, codec,
+};
+
+use super::{CarriedEntries, DescribedProtocol, DurableClaims, Family};
+
+/// The protocol `P` with the checks of [`Family::General`]. Traces show the `Debug` text of its messages.
+#[derive(Debug)]
+pub struct General<P>(P);
+
+impl<P: Protocol<Message: Clone + Eq + Hash + Sync>> DescribedProtocol for General<P> {
+    const FAMILY: Family = Family::General;
+
+    fn describe(message: &Self::Message) -> String {
+        format!("{message:?}")
+    }
+
+    fn claims(_: &Self::Message) -> DurableClaims {
+        DurableClaims::nothing()
+    }
+
+    fn is_vote(_: &Self::Message) -> bool {
+        false
+    }
+
+    fn carried_entries(_: &Self::Message) -> Option<CarriedEntries<'_>> {
+        None
+    }
+
+    fn largest_value_bytes(message: &Self::Message) -> usize {
+        codec::encoded_bytes(message).unwrap_or(0)
+    }
+}
+
+#[deny(clippy::missing_trait_methods)]
+impl<P: Protocol> Protocol for General<P> {
+    type Message = P::Message;
+
+    const ENGINES: &'static [EngineInfo] = P::ENGINES;
+
+    fn recover(config: EngineConfig, recovered: Recovered, now: MonoTime) -> Result<Self, EngineError> {
+        P::recover(config, recovered, now).map(General)
+    }
+
+    fn step(&mut self, now: MonoTime, input: ProtocolInput<Self::Message>) {
+        self.0.step(now, input);
+    }
+
+    fn append(&mut self, payload: Payload, log_time: LogTime) -> Result<(), Rejection> {
+        self.0.append(payload, log_time)
+    }
+
+    fn take_output(&mut self) -> ProtocolOutput<Self::Message> {
+        self.0.take_output()
+    }
+
+    fn deadline(&self) -> MonoTime {
+        self.0.deadline()
+    }
+
+    fn leadership(&self) -> Leadership {
+        self.0.leadership()
+    }
+
+    fn status(&self) -> EngineStatus {
+        self.0.status()
+    }
+
+    fn rollback(&self) -> Option<Rollback> {
+        self.0.rollback()
+    }
+
+    fn is_active(&self, peer: NodeId) -> bool {
+        self.0.is_active(peer)
+    }
+
+    fn changeable_members(&self) -> Result<Arc<Membership>, Rejection> {
+        self.0.changeable_members()
+    }
+
+    fn transfer_leadership(&mut self, to: NodeId) -> Result<(), Rejection> {
+        self.0.transfer_leadership(to)
+    }
+
+    fn undecided_commands(&self) -> Vec<RequestId> {
+        self.0.undecided_commands()
+    }
+
+    fn abandon_commands(&mut self, ids: &[RequestId], fence: RequestId) {
+        self.0.abandon_commands(ids, fence);
+    }
+
+    fn read_mode(&self, mode: ReadMode) -> Option<ReadMode> {
+        self.0.read_mode(mode)
+    }
+}
