@@ -70,7 +70,7 @@ RELEASE = testing/releases/$(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.tom
 
 # What `make check` tests: the protocols, the driver, the state machine, the service core and the simulator. None needs RocksDB.
 PURE = $(addprefix quorate-,consensus-api engine-core engine-raft engine-multipaxos engine-quepaxa replica runtime memory testkit) \
-	engine-fixed kv-api kv-machine kv-core linearizability simulator
+	engine-fixed engine-kit kit-engines kv-api kv-machine kv-core linearizability simulator
 # The packages of the library.
 LIBRARY = quorate $(filter quorate-%,$(PURE)) quorate-metrics quorate-storage-rocks quorate-transport-quic
 

@@ -50,6 +50,14 @@ async fn each_engine_survives_the_loss_of_its_leader_and_a_restart() {
     }
 }
 
+#[tokio::test]
+async fn each_engine_of_the_kit_survives_the_loss_of_its_coordinator_and_a_restart() {
+    for engine in ["plain", "mencius", "fast", "pigpaxos"] {
+        println!("engine {engine}");
+        assert_keeps_data(engine, true).await;
+    }
+}
+
 #[test]
 fn an_unknown_engine_is_rejected_with_a_list_that_includes_the_added_ones() {
     let output = Command::new(PROGRAM).args(["--engine", "other"]).output().unwrap();

@@ -15,6 +15,10 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
     ("engine-multipaxos", &["consensus-api", "engine-core"], &["tokio", "rocksdb", "quinn", "rand"]),
     ("engine-quepaxa", &["consensus-api", "engine-core"], &["tokio", "rocksdb", "quinn", "rand"]),
     ("engine-fixed", &["consensus-api", "engine-core"], &["tokio", "rocksdb", "quinn", "rand"]),
+    ("engine-kit", &["consensus-api", "engine-core"], &["tokio", "rocksdb", "quinn", "rand"]),
+    // Shows that the kit is all that a protocol needs.
+    ("kit-engines", &["engine-kit"], &["tokio", "rocksdb", "quinn", "rand"]),
+    ("kit-simulator", &["engine-kit", "kit-engines", "simulator"], &["rocksdb", "quinn"]),
     // raft-rs links `rand`. The conformance suite checks that the seed alone decides.
     ("engine-raft-rs", &["consensus-api", "engine-core", "simulator"], &["tokio", "rocksdb", "quinn", "simulator"]),
     (
@@ -279,6 +283,7 @@ fn engines_use_no_clock_disk_socket_or_randomness() {
     let words =
         ["std::time::Instant", "SystemTime", "std::fs", "std::net", "std::thread", "HashMap", "HashSet", "tokio::"];
     assert_no_words(&["crates/engine-core", "engine-raft", "engine-multipaxos", "examples/engine-fixed"], &words);
+    assert_no_words(&["crates/engine-kit", "examples/kit-engines"], &words);
     assert_no_words(&["engine-quepaxa", "examples/engine-raft-rs", "examples/engine-omnipaxos"], &words);
 }
 

@@ -1,0 +1,86 @@
+//! Random schedules with each protocol of the kit, and the reports of a protocol that is wrong.
+
+#![allow(clippy::unwrap_used)]
+
+use std::process::Command;
+
+use engine_core::ProtocolEngine;
+use engine_kit::{Ballot, Context, EngineInfo, Kit, LogIndex, NodeId, Rules, Value, Vote};
+use simulator::protocol::General;
+use simulator::schedule::explain;
+use simulator::{Case, run_case};
+
+/// Runs the program, and returns its exit code and its output.
+fn run(arguments: &str) -> (i32, String) {
+    let folder = tempfile::tempdir().unwrap();
+    let mut program = Command::new(env!("CARGO_BIN_EXE_kit-simulator"));
+    let output = program.args(arguments.split(' ')).current_dir(&folder).output().unwrap();
+    (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+fn assert_seeds_pass(flags: &str, event: &str) {
+    for engine in ["plain", "mencius", "fast", "pigpaxos"] {
+        let (code, output) = run(&format!("--engine {engine} --threads 1 {flags}"));
+        assert!(code == 0 && output.contains(event), "{engine}: {output}");
+    }
+}
+
+#[test]
+fn each_protocol_survives_crashes_and_membership_changes() {
+    assert_seeds_pass("--seeds 1..7", "membership changes committed");
+}
+
+#[test]
+fn each_protocol_switches_with_raft() {
+    assert_seeds_pass("--switch --seeds 1..3", "StopSigns applied");
+}
+
+#[test]
+fn an_unknown_engine_is_rejected_with_the_list_of_engines() {
+    let (code, output) = run("--engine zab");
+    assert!(code == 2 && output.contains("one of: plain, mencius, fast, pigpaxos"), "{output}");
+}
+
+/// Decides each value once the proposer alone has stored it.
+#[derive(Debug, Default)]
+struct NoQuorum;
+
+impl Rules for NoQuorum {
+    type Message = Vote;
+    type State = ();
+
+    const INFO: EngineInfo = EngineInfo::new("alone");
+
+    fn propose(&mut self, cx: &mut Context<Self>, value: Value) -> Option<LogIndex> {
+        let vote = Vote { slot: cx.awaited().next(), ballot: Ballot::new(1, cx.me()), value };
+        cx.accept(vote.clone());
+        cx.send(cx.me(), vote.clone());
+        Some(vote.slot)
+    }
+
+    fn receive(&mut self, cx: &mut Context<Self>, _: NodeId, vote: Vote) {
+        cx.decide(vote.slot, vote.value);
+    }
+
+    fn recover(&mut self, _: &mut Context<Self>) {}
+}
+
+#[test]
+fn a_decision_without_a_quorum_is_found_and_explained() {
+    type Engine = ProtocolEngine<General<Kit<NoQuorum>>>;
+    let text = explain::<Engine>(run_case::<Engine>(&Case::of_seed(1)).unwrap_err());
+    for part in ["fails with 0 of its", "the history of slot 1:", ": 1@1.", "durability: 1 is committed"] {
+        assert!(text.contains(part) && text.lines().count() < 30, "{text}");
+    }
+}
+
+mod long {
+    use super::assert_seeds_pass;
+
+    #[test]
+    #[ignore = "long"]
+    fn each_protocol_passes_every_profile() {
+        assert_seeds_pass("--seeds 7..33", "snapshots installed");
+        assert_seeds_pass("--switch --seeds 3..9", "StopSigns applied");
+    }
+}
