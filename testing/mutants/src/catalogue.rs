@@ -39,6 +39,17 @@ pub(crate) enum Engine {
     Switch,
     /// No engine: the bug is in `kv-core`, whose own tests must find it.
     Core,
+    /// The protocols of the engine kit, which `kit-simulator` runs.
+    Plain,
+    Mencius,
+    Fast,
+    Pigpaxos,
+}
+
+impl Engine {
+    pub(crate) fn is_of_kit(self) -> bool {
+        matches!(self, Engine::Plain | Engine::Mencius | Engine::Fast | Engine::Pigpaxos)
+    }
 }
 
 impl fmt::Display for Engine {
@@ -50,6 +61,10 @@ impl fmt::Display for Engine {
             Engine::QuepaxaRules => "QuePaxa, stepped by hand",
             Engine::Switch => "the engines in turn",
             Engine::Core => "the service core",
+            Engine::Plain => "plain Multi-Paxos",
+            Engine::Mencius => "Mencius",
+            Engine::Fast => "Fast Paxos",
+            Engine::Pigpaxos => "PigPaxos",
         })
     }
 }

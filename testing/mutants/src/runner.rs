@@ -50,6 +50,8 @@ pub(crate) struct Programs {
     quepaxa_tests: Option<PathBuf>,
     /// The service simulator, if a search needs it.
     service_simulator: Option<PathBuf>,
+    /// The simulator with the protocols of the kit, if a search needs it.
+    kit_simulator: Option<PathBuf>,
     /// The commands that have passed without a mutant. Several mutants share a seed or a scenario.
     passed: Mutex<BTreeSet<String>>,
 }
@@ -120,6 +122,7 @@ impl Programs {
         tests.extend(needs(Engine::Core).then_some("core_tests"));
         tests.extend(needs(Engine::QuepaxaRules).then_some("quepaxa"));
         tests.extend(searches.iter().any(|search| search.by == By::NodeSeeds).then_some("service"));
+        tests.extend(searches.iter().any(|search| search.engine.is_of_kit()).then_some("kit_seeds"));
         let mut built = build_tests(copy, target, &tests)?;
         let (simulator, scenarios) =
             built.remove("simulator").zip(built.remove("scenarios")).ok_or("cargo has built no simulator")?;
@@ -130,6 +133,7 @@ impl Programs {
             core_tests,
             quepaxa_tests,
             service_simulator: built.remove("service-simulator"),
+            kit_simulator: built.remove("kit-simulator"),
             passed: Mutex::default(),
         })
     }
@@ -169,6 +173,9 @@ impl Programs {
             By::NodeSeeds => {
                 (self.service_simulator.as_ref().ok_or("cargo has built no service simulator")?, "--first-failure")
             }
+            _ if search.engine.is_of_kit() => {
+                (self.kit_simulator.as_ref().ok_or("cargo has built no kit-simulator")?, "first-failure")
+            }
             _ => (&self.simulator, "first-failure"),
         };
         let mut simulator = Command::new(program);
@@ -177,6 +184,10 @@ impl Programs {
             Engine::Paxos => "paxos",
             Engine::Quepaxa => "quepaxa",
             Engine::Switch => "switch",
+            Engine::Plain => "plain",
+            Engine::Mencius => "mencius",
+            Engine::Fast => "fast",
+            Engine::Pigpaxos => "pigpaxos",
             engine @ (Engine::Core | Engine::QuepaxaRules) => {
                 return Err(format!("the simulator has no seeds for {engine}; name a test in `found_by`").into());
             }
@@ -201,6 +212,9 @@ impl Programs {
                 (self.quepaxa_tests.as_ref().ok_or("cargo has not built the tests of QuePaxa")?, "")
             }
             Engine::Switch => (&self.scenarios, "switch::"),
+            Engine::Plain | Engine::Mencius | Engine::Fast | Engine::Pigpaxos => {
+                return Err(format!("{engine} has no scenarios; use \"seeds\" in `found_by`").into());
+            }
             Engine::Core => (self.core_tests.as_ref().ok_or("cargo has not built the tests of kv-core")?, "tests::"),
         };
         let mut scenarios = Command::new(program);
