@@ -10,7 +10,7 @@
 //! Systems", HotOS 2021).
 //!
 //! **The [`window`] follows the delay** of the proposals, and keeps the queues within the cluster short. The [time of a
-//! sync](sync_time) is no queue.
+//! sync](sync_time) is no queue, and neither is the wait for a new leader.
 //!
 //! **The queue is FIFO until a caller gives up, and then LIFO** (Maurer, "Fail at Scale", ACM Queue, 2015). A standing
 //! FIFO queue would serve only the callers that are about to leave. LIFO alone would serve each client by its rate of
@@ -24,6 +24,7 @@ mod window;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use consensus_api::Ballot;
 use parking_lot::Mutex;
 use runtime::time::{Instant, timeout};
 use tokio::sync::oneshot;
@@ -101,6 +102,9 @@ struct State {
     /// When the last applied proposal was admitted.
     last_applied_since: Option<Instant>,
     gave_up_at: Option<Instant>,
+    /// The ballot of the latest leader, and the time before which admitted proposals have waited for that leader.
+    leader: Ballot,
+    leader_ready_at: Option<Instant>,
     /// The longest recent timeout, and until when it counts. The window is sized for it, because impatient callers would
     /// otherwise shrink the window for all.
     longest_timeout: Option<(Duration, Instant)>,
@@ -150,6 +154,17 @@ impl AdmissionControl {
         let mut state = self.0.lock();
         state.written_bytes = state.written_bytes.wrapping_add(bytes);
         state.window.sync_time.on_write(bytes, duration);
+    }
+
+    /// Records that this ballot has a leader.
+    pub(crate) fn on_leader(&self, ballot: Ballot) {
+        let (now, mut state) = (Instant::now(), self.0.lock());
+        if std::mem::replace(&mut state.leader, ballot) != ballot
+            && let Some(wait) = state.window.on_new_leader()
+        {
+            state.leader_ready_at = Some(now + wait);
+            state.admit_waiting(now);
+        }
     }
 
     pub(crate) fn batch_commands_max(&self) -> usize {
@@ -244,18 +259,24 @@ impl State {
         let InFlight { proposal, since, load, written_before } = *ended;
         let timeout = proposal.timeout.max(self.longest_timeout(now));
         let delay = now - since;
+        let is_late_by_election =
+            self.leader_ready_at.is_some_and(|at| since < at) && delay > self.window.target_within(timeout);
         match ending {
             Ending::Applied { entries, members } => {
                 self.last_applied_since = Some(since);
                 let other_bytes = self.written_bytes.wrapping_sub(written_before).saturating_sub(load.bytes);
-                self.window.on_applied(Sample { load, entries, other_bytes, delay }, timeout, members.max(1));
+                if !is_late_by_election {
+                    self.window.on_applied(Sample { load, entries, other_bytes, delay }, timeout, members.max(1));
+                }
             }
             Ending::Abandoned => {
                 // A caller may be less patient than its timeout says, and have spent its time in the queue.
                 if !self.waiting.is_empty() {
                     self.gave_up_at = Some(now);
                 }
-                self.window.on_abandoned(load, delay, timeout);
+                if !is_late_by_election {
+                    self.window.on_abandoned(load, delay, timeout);
+                }
             }
             Ending::Rejected => {}
         }

@@ -454,6 +454,9 @@ impl<E: Engine> ActionHandler<E::Message> for Driver<E> {
             self.snapshots.on_leader_lost(lost);
         }
         self.silence.restart(change.role == Role::Leader && self.engines.in_era(era).appends_at_any_node, clock::now());
+        if change.leader.is_some() {
+            self.shared.admission.on_leader(change.ballot);
+        }
         self.shared.publish_role(change);
         Ok(())
     }

@@ -141,3 +141,15 @@ fn the_entries_of_other_nodes_on_a_busy_disk_do_not_raise_the_base_delay() {
     };
     assert_eq!([9000, 0].map(target_ms), [350, 2150]);
 }
+
+#[test]
+fn a_new_leader_reopens_the_window_only_if_its_predecessor_has_served_in_time() {
+    let (mut window, load) = (Window::default(), Load { proposals: 2, bytes: 200 });
+    window.on_applied(Sample { load, entries: 1, other_bytes: 0, delay: MILLISECOND }, TIMEOUT, 3);
+    let limits = [(); 2].map(|()| {
+        window.on_abandoned(load, TIMEOUT, TIMEOUT);
+        window.on_new_leader();
+        window.limit.proposals
+    });
+    assert_eq!(limits, [64, 1]);
+}

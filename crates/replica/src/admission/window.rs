@@ -69,6 +69,8 @@ pub(super) struct Window {
     first_late: Option<Sample>,
     /// The number of samples in a row that have used at most half of the window.
     light_samples: u32,
+    /// The limit after the last sample that has met the target, unless a new leader has used it since.
+    timely_limit: Option<Load>,
 }
 
 impl Default for Window {
@@ -80,6 +82,7 @@ impl Default for Window {
             unqueued: None,
             first_late: None,
             light_samples: LIGHT_SAMPLES_MIN,
+            timely_limit: None,
         }
     }
 }
@@ -95,7 +98,7 @@ impl Window {
     }
 
     /// Returns the target for callers that wait for up to `timeout`. The queue may take half of the time that they can spare.
-    fn target_within(&self, timeout: Duration) -> Duration {
+    pub(super) fn target_within(&self, timeout: Duration) -> Duration {
         // A timeout must shrink the window, even if the syncs explain it, because they may hide a queue.
         let unavoidable = self.sync_delay().min(timeout - timeout / 8);
         self.target().min((timeout.saturating_add(self.base_delay) / 2).max(unavoidable).max(QUEUE_DELAY))
@@ -107,7 +110,21 @@ impl Window {
         let factor = target.div_duration_f64(sample.delay.max(Duration::from_micros(1)));
         self.limit =
             if factor < 1.0 { self.shrunk(sample, factor, members) } else { self.grown(sample, factor, members) };
+        if factor >= 1.0 {
+            self.timely_limit = Some(self.limit);
+        }
         tracing::trace!(target: "admission", ?sample, ?target, limit = ?self.limit, "window corrected");
+    }
+
+    /// Reopens a window that the wait for a leader has closed, up to its initial size, as TCP does after a spurious timeout
+    /// (RFC 4015). With syncs of a second, it would otherwise take 15 s to admit 250 proposals again. Returns the time that the
+    /// new leader needs for its predecessor's entries.
+    ///
+    /// Returns `None` if the previous leader has applied nothing in time, because the load may be what causes the elections.
+    pub(super) fn on_new_leader(&mut self) -> Option<Duration> {
+        self.limit = self.limit.combine(self.timely_limit.take()?.combine(INITIAL, usize::min), usize::max);
+        self.first_late = None;
+        Some(self.sync_delay())
     }
 
     /// If less load has not shortened the delay, the base delay may be rising gradually. The window then drains to measure
@@ -134,7 +151,7 @@ impl Window {
         if sample.delay > self.sync_delay() {
             return grown;
         }
-        // With syncs of a second, the factor is only 1.07, and a window that an election has closed would take minutes to
+        // With syncs of a second, the factor is only 1.07, and a window that a stall has closed would take minutes to
         // open. More bytes must not double: on a full link, they would queue for seconds.
         let doubled = sample.load.times(2.0);
         grown.combine(Load { bytes: doubled.bytes.min(SLOW_START_BYTES_MAX), ..doubled }, usize::max)

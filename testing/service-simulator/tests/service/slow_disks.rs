@@ -46,7 +46,7 @@ async fn impatient_clients_keep_their_goodput(engine: &str) {
 }
 
 async fn goodput_of_impatient_clients_returns_after_an_election(engine: &str) {
-    assert!(puts_on_slow_disks(engine, 3 * SECOND, true).await[3..].iter().all(|puts| *puts >= CLIENTS));
+    assert!(puts_on_slow_disks(engine, 3 * SECOND, true).await[2..].iter().all(|puts| *puts >= CLIENTS));
 }
 
 /// The links carry 24 of the 40 puts per second. The syncs must not hide their queues, which would delay the heartbeats.
