@@ -97,8 +97,9 @@ impl Overload {
             for path in ["/health/live", "/metrics"] {
                 tokio::time::timeout(TIMEOUT, cluster.fetch(leader, path)).await??;
             }
-            let Usage { resident_mb, descriptors } =
+            let Usage { resident_mb, descriptors, connections } =
                 cluster.pid(leader).and_then(Usage::of).ok_or("the leader has ended")?;
+            let descriptors = descriptors + connections;
             println!("{engine}: the overloaded leader has {descriptors} descriptors and {resident_mb} MiB resident");
         }
         cluster.wait_in_sync().await?;
