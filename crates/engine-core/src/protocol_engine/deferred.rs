@@ -4,7 +4,8 @@
 //! the next command that arrives, and the leader's own clients would starve those of a distant follower. A node is
 //! therefore refused only while commands of its own are waiting.
 //!
-//! A command that was sent more than once cannot be rejected to its client, so it may exceed its node's places.
+//! A command that was sent more than once cannot be rejected to its client, so it may exceed its node's places, and
+//! there are further bytes that no new command can take from it.
 //!
 //! A new leader may get thousands of these commands at once. If it appended them in one step, it could miss its heartbeats
 //! and be replaced, and so could each successor. So it appends one slice for each completed write.
@@ -41,11 +42,15 @@ impl DeferredCommands {
     }
 
     /// Holds a command, unless its node has used its places, or the held commands would already fill the leader's
-    /// uncommitted bytes. A node's first command always fits.
+    /// uncommitted bytes, or twice those for a repeated command. A node's first command always fits.
     pub(super) fn push(&mut self, proposal: Proposal, limits: &Limits) -> Result<(), Rejection> {
         let count = self.counts.entry(proposal.id.origin).or_default();
-        let has_place = proposal.is_repeated || *count < limits.uncommitted_entries_max;
-        if *count > 0 && !(has_place && self.bytes < limits.uncommitted_bytes_max) {
+        let has_place = if proposal.is_repeated {
+            self.bytes / 2 < limits.uncommitted_bytes_max
+        } else {
+            *count < limits.uncommitted_entries_max && self.bytes < limits.uncommitted_bytes_max
+        };
+        if *count > 0 && !has_place {
             return Err(Rejection::Busy);
         }
         *count += 1;

@@ -37,6 +37,8 @@ pub(super) struct KeptCommands {
     unsent_from: u64,
     // When the node last looked for late commands.
     checked_at: MonoTime,
+    // The numbers of the commands for which the leader has had no place, and which cannot be rejected.
+    refused: BTreeSet<u64>,
     // The newest fence in the list, which makes the earlier fences needless.
     fence: Option<RequestId>,
     // A fence that is needed only if the ballot ends before a later command has done its work.
@@ -75,7 +77,13 @@ impl KeptCommands {
     /// Makes sure that another command can be kept. At the limit, it gives up the oldest commands if they are committed,
     /// since those complete anyway. A follower that lags far behind can therefore go on renewing its clients' leases.
     /// The limit exceeds what a leader leaves uncommitted, so a leader's own oldest command is committed too.
+    ///
+    /// No command is taken while a refused command is uncommitted. That command is sent again only after a query, so new
+    /// commands would take every place that becomes free, for as long as the overload lasts.
     pub(super) fn reserve(&mut self, limits: &Limits) -> Result<(), Rejection> {
+        if !self.refused.is_empty() {
+            return Err(Rejection::Busy);
+        }
         let bytes_max = limits.uncommitted_bytes_max.saturating_add(limits.command_bytes_max).saturating_mul(2);
         while self.list.len() >= COMMANDS_MAX || self.bytes >= bytes_max {
             if !matches!(self.list.front(), Some(Some(Command { state: State::Appended, .. }))) {
@@ -106,6 +114,7 @@ impl KeptCommands {
     fn remove(&mut self, number: u64) {
         let Some(command) = self.place(number).and_then(|place| self.list.get_mut(place)?.take()) else { return };
         self.bytes -= Entry::FLAT_BYTES + command.data.len();
+        self.refused.remove(&number);
         while self.list.front().is_some_and(Option::is_none) {
             self.list.pop_front();
             self.first_number += 1;
@@ -157,6 +166,7 @@ impl KeptCommands {
     /// Removes all commands, and returns their ids.
     pub(super) fn take_all(&mut self) -> Vec<RequestId> {
         (self.first_number, self.bytes, self.deferred_fence) = (self.next_number(), 0, None);
+        self.refused.clear();
         self.list.drain(..).flatten().map(|command| command.id).collect()
     }
 
@@ -165,6 +175,7 @@ impl KeptCommands {
         if std::mem::replace(&mut self.ballot, ballot) != ballot {
             self.list.iter_mut().flatten().for_each(|command| command.state = State::Unsent);
             self.unsent_from = 0;
+            self.refused.clear();
             if let Some((fence, serial)) = self.deferred_fence.take() {
                 self.push_fence(fence, serial.after);
             }
@@ -218,8 +229,10 @@ impl KeptCommands {
             return;
         }
         let (committed, missing) = (BTreeSet::from_iter(committed), BTreeSet::from_iter(missing));
-        for command in self.list.iter_mut().flatten() {
+        for (number, command) in (self.first_number..).zip(&mut self.list) {
+            let Some(command) = command else { continue };
             if committed.contains(&command.id) {
+                self.refused.remove(&number);
                 command.state = State::Appended;
             } else if matches!(command.state, State::Asked(_)) && missing.contains(&command.id) {
                 (command.state, self.unsent_from) = (State::Unsent, 0);
@@ -233,14 +246,19 @@ impl KeptCommands {
     /// stays, and is sent again after the next query. It is given up if it is too large, which no repetition changes.
     pub(super) fn on_rejected(&mut self, rejected: Vec<Rejected>) -> Vec<Rejected> {
         let mut reasons: BTreeMap<_, _> = rejected.into_iter().map(|it| (it.id, it.reason)).collect();
-        let mut definite = Vec::new();
-        self.remove_if(|_, command| match reasons.remove(&command.id) {
+        let (mut definite, mut refused) = (Vec::new(), Vec::new());
+        self.remove_if(|number, command| match reasons.remove(&command.id) {
             Some(reason) if command.attempts == 1 => {
                 definite.push(Rejected { id: command.id, reason });
                 true
             }
+            Some(Rejection::Busy) if command.state != State::Appended => {
+                refused.push(number);
+                false
+            }
             reason => matches!(reason, Some(Rejection::TooLarge { .. })),
         });
+        self.refused.extend(refused);
         definite
     }
 }
