@@ -28,6 +28,8 @@ pub(crate) struct Election {
     slot: LogIndex,
     // Until then, this node leaves the leadership to the others, because it was told to step down.
     abstains_until: MonoTime,
+    // Until then, a suspicion sends no heartbeats of its own.
+    announced_until: MonoTime,
 }
 
 impl QuePaxaProtocol {
@@ -105,7 +107,12 @@ impl QuePaxaProtocol {
     /// Stops waiting for the leader, and tells the peers. The claims have [turns](Self::election_deadline) of their own.
     pub(crate) fn suspect_leader(&mut self) {
         if self.followed().is_some() {
-            (self.leader_expires_at, self.heartbeat_at) = (self.now, self.now);
+            self.leader_expires_at = self.now;
+            // After a false hint, the leader replies to the heartbeat and is suspected again, which must not send the next one.
+            if self.now >= self.election.announced_until {
+                self.heartbeat_at = self.now;
+                self.election.announced_until = self.now + self.config.timing.heartbeat_interval;
+            }
         }
     }
 

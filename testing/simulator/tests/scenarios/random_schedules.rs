@@ -105,6 +105,18 @@ fn check_quepaxa_seeds(seeds: &[u64]) {
     }
 }
 
+#[test]
+fn a_false_crash_hint_starts_no_storm_of_heartbeats() {
+    check_quepaxa_seeds(&[100_075]);
+}
+
+#[test]
+fn new_commands_do_not_starve_a_command_that_was_sent_to_two_leaders() {
+    for case in [102_131, 102_946].map(Case::of_seed) {
+        run_case::<Raft>(&case).and(run_case::<MultiPaxos>(&case)).unwrap_or_else(|failure| panic!("{failure}"));
+    }
+}
+
 /// The availability check says nothing about a time without a working quorum.
 fn check_availability_is_in_force(reports: &[Report]) {
     let mut all = AvailabilityCounts::default();
