@@ -47,13 +47,23 @@ pub(crate) struct Link<T> {
     asked_below: u64,
     // The peer's packets that are not acknowledged yet.
     received: Vec<u64>,
+    last_received: Option<u64>,
 }
 
 impl<T: Clone + Serialize> Link<T> {
     /// Creates a link. The first number should be random, so that acknowledgements for an earlier process match nothing.
     pub(crate) fn new(next_number: u64) -> Link<T> {
         let (queue, in_flight, received) = Default::default();
-        Link { queue, in_flight, in_flight_bytes: 0, next_number, overdue_below: 0, asked_below: 0, received }
+        Link {
+            queue,
+            in_flight,
+            in_flight_bytes: 0,
+            next_number,
+            overdue_below: 0,
+            asked_below: 0,
+            received,
+            last_received: None,
+        }
     }
 
     /// Queues a message. `last_slot` is the slot of the last command that this node knows.
@@ -91,6 +101,7 @@ impl<T: Clone + Serialize> Link<T> {
             Frame::Packet { number, items, received } => {
                 received.into_iter().for_each(|number| drop(self.remove(number)));
                 self.received.extend((self.received.len() < COUNT_MAX).then_some(number));
+                self.last_received = Some(number);
                 (items, None)
             }
             Frame::Query { below } => {
@@ -121,6 +132,16 @@ impl<T: Clone + Serialize> Link<T> {
     /// Drops the queued messages that this commit index makes obsolete.
     pub(crate) fn drop_obsolete(&mut self, commit: LogIndex) {
         self.queue.retain(|queued| queued.last_slot >= commit);
+    }
+
+    /// Returns the number of the last unacknowledged packet.
+    pub(crate) fn last_in_flight(&self) -> Option<u64> {
+        self.in_flight.keys().next_back().copied()
+    }
+
+    /// Returns the number of the peer's packet that has arrived last.
+    pub(crate) fn last_received(&self) -> Option<u64> {
+        self.last_received
     }
 
     /// Returns whether a message from before this time is still unacknowledged.

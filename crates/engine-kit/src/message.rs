@@ -68,6 +68,8 @@ pub(crate) struct Heartbeat {
     pub(crate) hears_receiver: bool,
     /// Whether messages of the rules have been waiting for the sender's disk or for its link to the receiver.
     pub(crate) is_busy: bool,
+    /// The last packet that the sender is delivering to the receiver.
+    pub(crate) last_packet: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -93,6 +95,17 @@ pub(crate) enum Frame<T> {
         below: u64,
         received: Vec<u64>,
     },
+}
+
+impl<M> Message<M> {
+    /// Returns the messages of the rules in this message, for a simulator's invariant. Each comes with the version of its
+    /// configuration, because the rules begin anew after a membership change.
+    pub fn of_rules(&self) -> impl Iterator<Item = (u64, &M)> {
+        let items = if let Body::Link(Frame::Packet { items, .. }) = &self.body { &items[..] } else { &[] };
+        items
+            .iter()
+            .filter_map(|item| if let Item::Rules(message) = item { Some((self.version, message)) } else { None })
+    }
 }
 
 impl<M> Body<M> {

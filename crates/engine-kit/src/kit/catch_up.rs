@@ -1,7 +1,8 @@
 //! Copies committed entries from any peer that is ahead, page by page, or as a snapshot if the peer has trimmed them.
 //!
 //! The rules usually bring a decision soon after a peer has it. So a node fetches only after a heartbeat interval in which it
-//! was behind and has committed nothing, or if it [lags](crate::peers).
+//! was behind and has committed nothing, or if it [lags](crate::peers). In the first case, it also waits for the packets that
+//! are on their way: full links would otherwise carry each value twice.
 
 use std::collections::BTreeMap;
 
@@ -59,7 +60,7 @@ impl<R: Rules> Kit<R> {
         if state.is_requested && is_stalled {
             let (source, request) = (state.source, state.request);
             self.send(source, Body::Fetch { request, first: None });
-        } else if is_stalled || state.is_far_behind {
+        } else if state.is_far_behind || is_stalled && !self.awaits_packet() {
             self.fetch();
         }
     }
@@ -85,7 +86,7 @@ impl<R: Rules> Kit<R> {
             }
         }
         self.catch_up.is_requested &= request != self.catch_up.request;
-        if !entries.is_empty() {
+        if !entries.is_empty() && (self.catch_up.is_far_behind || !self.awaits_packet()) {
             self.fetch();
         }
     }

@@ -128,6 +128,12 @@ impl<R: Rules> Kit<R> {
         self.links.get(&node).is_some_and(|link| link.is_busy_since(now - wait))
     }
 
+    /// Returns whether a heartbeat has overtaken a packet that has still not arrived.
+    pub(super) fn awaits_packet(&self) -> bool {
+        let last_received = |node| self.links.get(&node).and_then(Link::last_received);
+        self.cx.peers.reachable(self.cx.now).any(|(node, peer)| peer.last.last_packet > last_received(node))
+    }
+
     /// Returns whether too many entries wait for the disk. The node then neither proposes nor fetches.
     pub(super) fn is_disk_behind(&self) -> bool {
         self.unsynced_bytes > self.cx.config.limits.uncommitted_bytes_max.max(self.cx.config.limits.cache_bytes_max)
@@ -155,6 +161,7 @@ impl<R: Rules> Kit<R> {
             is_catching_up: self.catch_up.is_far_behind,
             hears_receiver: self.cx.peers.get(to).is_some(),
             is_busy: self.is_busy(to) || self.is_busy(self.cx.me()),
+            last_packet: self.links.get(&to).filter(|_| self.is_in_step(to)).and_then(Link::last_in_flight),
         };
         self.send(to, Body::Heartbeat(heartbeat));
     }
