@@ -1,5 +1,7 @@
 //! The simulator with the protocols of `kit-engines`: `kit-simulator --engine mencius --seeds 1..101`.
 
+mod invariant;
+
 use std::process::ExitCode;
 
 use engine_kit::Kit;
@@ -8,7 +10,7 @@ use simulator::commands::AddedEngines;
 
 fn main() -> ExitCode {
     AddedEngines::default()
-        .protocol::<Kit<MultiPaxos>>()
+        .protocol_with::<Kit<MultiPaxos>, invariant::OneValuePerBallot>()
         .protocol::<Kit<Mencius>>()
         .protocol::<Kit<FastPaxos>>()
         .protocol::<Kit<PigPaxos>>()

@@ -2,11 +2,13 @@
 
 #![allow(clippy::unwrap_used)]
 
+use std::collections::BTreeSet;
 use std::process::Command;
 
 use engine_core::ProtocolEngine;
 use engine_kit::{Ballot, Context, EngineInfo, Kit, LogIndex, NodeId, Rules, Value, Vote};
-use simulator::protocol::General;
+use simulator::diagram::Page;
+use simulator::protocol::{General, Invariant, InvariantError};
 use simulator::schedule::explain;
 use simulator::{Case, run_case};
 
@@ -65,9 +67,36 @@ impl Rules for NoQuorum {
     fn recover(&mut self, _: &mut Context<Self>) {}
 }
 
+/// Fails once nine different nodes have sent a message, which no single message shows.
+#[derive(Default)]
+struct FewSenders(BTreeSet<NodeId>);
+
+impl<M> Invariant<M> for FewSenders {
+    fn on_send(&mut self, from: NodeId, _: &M) -> Result<(), InvariantError> {
+        self.0.insert(from);
+        if self.0.len() < 9 {
+            Ok(())
+        } else {
+            Err(InvariantError { slot: Some(LogIndex(7)), details: "nine nodes send".to_owned() })
+        }
+    }
+}
+
+type Engine = ProtocolEngine<General<Kit<NoQuorum>, FewSenders>>;
+
+#[test]
+fn an_added_invariant_sees_the_messages_of_all_nodes() {
+    let failure = run_case::<Engine>(&Case { nodes: Some(9), ..Case::of_seed(1) }).unwrap_err();
+    assert_eq!((&*failure.what, failure.slot), ("invariant: nine nodes send", Some(LogIndex(7))));
+}
+
+#[test]
+fn the_diagram_of_a_failure_marks_the_violated_slot() {
+    assert!(Page::of_seed(1).engine::<Engine>().unwrap().html().unwrap().contains(r#""violated_slot":1,"#));
+}
+
 #[test]
 fn a_decision_without_a_quorum_is_found_and_explained() {
-    type Engine = ProtocolEngine<General<Kit<NoQuorum>>>;
     let text = explain::<Engine>(run_case::<Engine>(&Case::of_seed(1)).unwrap_err());
     for part in ["fails with 0 of its", "the history of slot 1:", ": 1@1.", "durability: 1 is committed"] {
         assert!(text.contains(part) && text.lines().count() < 30, "{text}");

@@ -35,7 +35,7 @@ use kv_machine::mvcc;
 
 use crate::disk::Disk;
 use crate::exemptions::ExemptionCounts;
-use crate::protocol::{CarriedEntries, DurableClaims, Families};
+use crate::protocol::{CarriedEntries, DurableClaims, Families, InvariantError};
 
 use accepted_slots::AcceptedSlots;
 use agreement::Agreement;
@@ -295,8 +295,10 @@ impl Checks {
             self.accepted_slots.trimmed(node, base.index);
             self.skipped.filter(self.accepted_slots.started(node, &entries))?;
         }
-        // The entries of an era that the tables have left are void.
-        if is_hidden || status.ballot.era() > era { Ok(()) } else { self.installation.log_after_install(node, &log) }
+        // The entries of an era that the tables have left are void. In the general family, that may also hold for the
+        // entries behind a membership change, and only the engine knows to which configuration they belong.
+        let may_be_void = status.ballot.era() > era || self.families.is_general(base.ballot.era());
+        if is_hidden || may_be_void { Ok(()) } else { self.installation.log_after_install(node, &log) }
     }
 
     pub(crate) fn wiped(&mut self, node: NodeId) {
@@ -410,6 +412,13 @@ impl Checks {
             found = found.and_then(|()| self.log_matching.sent(node_disk.0, carried));
         }
         self.report(found)
+    }
+
+    pub(crate) fn invariant_violated(
+        &mut self,
+        InvariantError { slot, details }: InvariantError,
+    ) -> Result<(), Violation> {
+        self.report(violated!("invariant", "{details}")).inspect_err(|_| self.violated_slot = slot)
     }
 
     pub(crate) fn committed(

@@ -83,7 +83,8 @@ impl Page {
     }
 
     /// Starts the page of a seed. It shows each engine's last 600 events before its first violation, or the 600 events
-    /// around the last election if the engine passes.
+    /// around the last election if the engine passes. Up to 5,000 events lead from the first write of a violated slot to its
+    /// violation.
     pub fn of_seed(seed: u64) -> Page {
         Page::of_case(Case::of_seed(seed))
     }

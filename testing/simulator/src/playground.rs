@@ -1,14 +1,16 @@
 //! The engines of a playground. The page in `testing/playground` sends them the text of a script after each action of
 //! its visitor, and plays the recording. Nothing is kept between two scripts.
 
+use std::hash::Hash;
 use std::path::Path;
 
+use engine_core::ProtocolEngine;
 use engine_multipaxos::MultiPaxos;
 use engine_quepaxa::QuePaxa;
 use engine_raft::Raft;
 
 use crate::diagram::{PageError, data_of_script};
-use crate::protocol::{EngineKind, Protocol, Switching};
+use crate::protocol::{EngineKind, General, Protocol, Switching};
 use crate::script::{Script, ScriptFile, ScriptFileError};
 
 /// Engines that run scripts side by side.
@@ -17,6 +19,8 @@ pub struct Playground {
     engines: Vec<EngineKind>,
     /// The engines that can switch. Only they run a script with a `switch` command.
     switching: Vec<EngineKind>,
+    /// The engines that a visitor can choose instead of all but the first engine.
+    alternatives: Vec<EngineKind>,
 }
 
 impl Playground {
@@ -31,6 +35,26 @@ impl Playground {
         let list = if P::can_switch() { &mut self.switching } else { &mut self.engines };
         list.push(EngineKind::of::<P>());
         self
+    }
+
+    /// Adds a protocol that the page's menu offers beside the first engine. It gets the checks of [`General`].
+    #[must_use]
+    pub fn alternative<P: consensus_api::Protocol<Message: Clone + Eq + Hash + Sync>>(mut self) -> Playground {
+        self.alternatives.push(EngineKind::of::<ProtocolEngine<General<P>>>());
+        self
+    }
+
+    /// Returns the names of the [alternatives](Self::alternative).
+    pub fn alternatives(&self) -> Vec<String> {
+        self.alternatives.iter().map(|engine| engine.label.to_string()).collect()
+    }
+
+    /// Keeps only the first engine and the alternative with this name. Any other name changes nothing.
+    pub fn choose(&mut self, name: &str) {
+        if let Some(chosen) = self.alternatives.iter().find(|engine| engine.label.as_str() == name) {
+            self.engines.truncate(1);
+            self.engines.push(*chosen);
+        }
     }
 
     /// Runs a script, and returns the JSON that a [`Page`](crate::diagram::Page) of the script holds. A violation is

@@ -6,6 +6,7 @@ mod any_message;
 pub(crate) mod describe;
 pub(crate) mod entry_data;
 mod general;
+mod invariant;
 mod paxos;
 mod quepaxa;
 mod raft;
@@ -23,6 +24,8 @@ use engine_core::{EngineMessage, ProtocolEngine};
 pub(crate) use any_engine::{AnyCore, EngineKind, Recovery};
 pub use any_message::{AnyMessage, DescribedMessage};
 pub use general::General;
+pub(crate) use invariant::Invariants;
+pub use invariant::{Invariant, InvariantError, Sending};
 pub use switchable::Switching;
 
 /// The protocol whose invariants an engine satisfies.
@@ -39,17 +42,27 @@ pub enum Family {
     QuePaxa,
 }
 
-/// The family of each era, by the [position](Era::position) of the era's engine.
+/// The family of each era and whether it is leaderless, by the [position](Era::position) of the era's engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Families([Family; 3]);
+pub struct Families([(Family, bool); 3]);
 
 impl Families {
-    pub(crate) const fn always(family: Family) -> Families {
-        Families([family; 3])
+    /// Returns the families of an engine that never switches.
+    pub const fn always(family: Family) -> Families {
+        Families([(family, false); 3])
+    }
+
+    /// Works like [`always`](Self::always), and demands that every node with a quorum serves writes even without a leader.
+    pub const fn leaderless(family: Family) -> Families {
+        Families([(family, true); 3])
+    }
+
+    pub(crate) fn is_leaderless(self, era: Era) -> bool {
+        self.0[usize::from(era.position)].1
     }
 
     pub(crate) fn of(self, era: Era) -> Family {
-        self.0[usize::from(era.position)]
+        self.0[usize::from(era.position)].0
     }
 
     pub(crate) fn is_raft(self, era: Era) -> bool {
@@ -80,7 +93,7 @@ impl Families {
     }
 
     pub(crate) fn contains(self, family: Family) -> bool {
-        self.0.contains(&family)
+        self.0.iter().any(|(it, _)| *it == family)
     }
 
     /// Returns the ballot's epoch, which has at most one leader. An epoch is a single ballot, or in Raft all ballots of
@@ -152,6 +165,20 @@ pub struct CarriedEntries<'a> {
     pub entries: &'a [SharedEntry],
 }
 
+/// The names of messages that enlarge the model checker's search, although the protocol decides values without them.
+#[derive(Clone, Copy, Debug)]
+pub struct UnmodelledMessages {
+    /// These messages are never delivered.
+    pub always: &'static [&'static str],
+    /// These messages are delivered only with `--all-messages`.
+    pub by_default: &'static [&'static str],
+}
+
+impl UnmodelledMessages {
+    const NONE: Self = Self { always: &[], by_default: &[] };
+    const BUILT_IN: Self = Self { always: &["HeartbeatReply"], by_default: &["Heartbeat", "Nack", "Propose"] };
+}
+
 /// An engine that the simulator can run, check and describe.
 pub trait Protocol: Engine<Message: Clone + Eq + Hash + Sync> {
     /// The invariants that this engine does not satisfy by design. Each is given by the name that starts its violation
@@ -163,6 +190,14 @@ pub trait Protocol: Engine<Message: Clone + Eq + Hash + Sync> {
 
     /// The family of each era.
     const FAMILIES: Families = Families::always(Self::FAMILY);
+
+    /// The messages that the model checker leaves out.
+    const UNMODELLED: UnmodelledMessages = UnmodelledMessages::NONE;
+
+    /// Checks a message against the protocol's own [`Invariant`], with [`Sending::check`].
+    fn check_sent(_message: &Self::Message, _sending: Sending<'_>) -> Result<(), InvariantError> {
+        Ok(())
+    }
 
     /// Returns a short description of the message. The first word is the message's name.
     fn describe(message: &Self::Message) -> String;
@@ -203,6 +238,14 @@ pub trait DescribedProtocol: consensus_api::Protocol<Message: Clone + Eq + Hash 
     /// The family of each era.
     const FAMILIES: Families = Families::always(Self::FAMILY);
 
+    /// The messages that the model checker leaves out.
+    const UNMODELLED: UnmodelledMessages = UnmodelledMessages::NONE;
+
+    /// Checks a message against the protocol's own [`Invariant`], with [`Sending::check`].
+    fn check_sent(_message: &Self::Message, _sending: Sending<'_>) -> Result<(), InvariantError> {
+        Ok(())
+    }
+
     fn describe(message: &Self::Message) -> String;
     fn claims(message: &Self::Message) -> DurableClaims;
     fn is_vote(message: &Self::Message) -> bool;
@@ -219,6 +262,11 @@ impl<P: DescribedProtocol> Protocol for ProtocolEngine<P> {
     const FAMILY: Family = P::FAMILY;
 
     const FAMILIES: Families = P::FAMILIES;
+    const UNMODELLED: UnmodelledMessages = P::UNMODELLED;
+
+    fn check_sent(message: &Self::Message, sending: Sending<'_>) -> Result<(), InvariantError> {
+        if let EngineMessage::Protocol(message) = message { P::check_sent(message, sending) } else { Ok(()) }
+    }
 
     fn describe(message: &Self::Message) -> String {
         match message {

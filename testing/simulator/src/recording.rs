@@ -25,6 +25,9 @@ pub(crate) struct Recording {
     /// The state of each node at the start of the window.
     nodes: Vec<NodeState>,
     totals: Totals,
+    /// The slot of the violation that ends the run. The logs of all states show this slot.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    violated_slot: Option<u64>,
     /// The number of events after the window.
     pub(crate) later_events: u64,
     /// The time at which each command of a script has ended.
@@ -76,6 +79,8 @@ pub(crate) struct Recorder {
     pub(crate) events_seen: u64,
     /// The number of the last event in which a node became the leader.
     pub(crate) last_election: u64,
+    /// The number of the event in which each slot was first written.
+    pub(crate) first_writes: BTreeMap<LogIndex, u64>,
     /// The script command that is running.
     step: usize,
     /// The size of the message that the next event sends.
@@ -90,6 +95,14 @@ pub(crate) struct Recorder {
 impl Recorder {
     pub(crate) fn new(window: Range<u64>) -> Recorder {
         Recorder { window, ..Recorder::default() }
+    }
+
+    pub(crate) fn violated_slot(&self) -> Option<LogIndex> {
+        self.recording.violated_slot.map(LogIndex)
+    }
+
+    pub(crate) fn set_violated_slot(&mut self, slot: Option<LogIndex>) {
+        self.recording.violated_slot = slot.map(|slot| slot.0);
     }
 
     /// Returns whether the current states belong to the window: to its start, or to one of its events.
@@ -138,6 +151,9 @@ impl Recorder {
         self.events_seen += 1;
         if matches!(event, Event::Role(_, change) if change.role == Role::Leader) {
             self.last_election = number;
+        }
+        if let Event::Wrote(_, write) = event {
+            write.entries.iter().for_each(|entry| _ = self.first_writes.entry(entry.index).or_insert(number));
         }
         if !self.window.contains(&number) {
             return;

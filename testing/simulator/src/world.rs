@@ -57,7 +57,7 @@ use crate::disk::Disk;
 use crate::faults::atlas::FaultAtlas;
 use crate::network::Network;
 pub use crate::network::{LinkFaults, Shape, SpanUs};
-use crate::protocol::{AnyMessage, EngineKind, Protocol};
+use crate::protocol::{AnyMessage, EngineKind, Invariants, Protocol};
 use crate::recording::Recorder;
 use crate::trace::{Counts, Event, Trace};
 
@@ -188,6 +188,7 @@ pub struct World {
     pub(crate) network: Network,
     pub(crate) queue: EventQueue,
     pub(crate) checks: Checks,
+    invariants: Invariants,
     pub(crate) trace: Trace,
     pub(crate) recorder: Option<Box<Recorder>>,
     pub(crate) atlas: FaultAtlas,
@@ -236,6 +237,7 @@ impl World {
                 .of_engines(engine.engines),
             trace: Trace::new(config.trace_max),
             recorder: None,
+            invariants: Invariants::new(),
             atlas: FaultAtlas::new(config.founders(), config.write_quorum),
             requested_memberships: Vec::new(),
             memberships_traced: 0,

@@ -55,8 +55,7 @@ impl Installation {
                 "node {node} keeps its log up to {new_last}, but its entry at {through} has ballot {old_ballot}, while the snapshot has ballot {}",
                 base.ballot
             ),
-            // In general, a snapshot may end the consensus instance to which the later entries belong.
-            None if new_last < old_last && !self.families.is_general(base.ballot.era()) => {
+            None if new_last < old_last => {
                 violated!(
                     "installation",
                     "node {node} installs a snapshot at {through}, and its log shrinks from {old_last} to {new_last}"

@@ -10,7 +10,7 @@ use engine_raft::{Raft, RaftProtocol};
 
 use super::seeds::{UNUSABLE, report_error};
 use super::{first_failure, script, seeds};
-use crate::protocol::{EngineKind, General};
+use crate::protocol::{EngineKind, General, Invariant};
 
 /// Run a consensus engine against random faults, or one of the commands
 #[derive(Parser)]
@@ -46,9 +46,17 @@ pub struct AddedEngines {
 impl AddedEngines {
     /// Adds a protocol.
     #[must_use]
-    pub fn protocol<P: Protocol<Message: Clone + Eq + Hash + Sync>>(mut self) -> AddedEngines {
-        let alone = EngineKind::of::<ProtocolEngine<General<P>>>();
-        self.engines.push((alone, EngineKind::of::<ProtocolEngine<Switchable<General<P>, RaftProtocol>>>()));
+    pub fn protocol<P: Protocol<Message: Clone + Eq + Hash + Sync>>(self) -> AddedEngines {
+        self.protocol_with::<P, ()>()
+    }
+
+    /// Adds a protocol with an invariant of its own.
+    #[must_use]
+    pub fn protocol_with<P: Protocol<Message: Clone + Eq + Hash + Sync>, I: Invariant<P::Message>>(
+        mut self,
+    ) -> AddedEngines {
+        let alone = EngineKind::of::<ProtocolEngine<General<P, I>>>();
+        self.engines.push((alone, EngineKind::of::<ProtocolEngine<Switchable<General<P, I>, RaftProtocol>>>()));
         self
     }
 

@@ -57,8 +57,9 @@ pub(super) struct Options {
     /// Write a message diagram of the events before the first violation to this HTML file; requires --seed
     #[arg(long, value_name = "FILE.html", requires = "seed", conflicts_with = "trace")]
     page: Option<PathBuf>,
-    /// Remove the faults that a failure does not need, and print the history of the violated slot; requires --seed
-    #[arg(long, requires = "seed", conflicts_with_all = ["trace", "page"])]
+    /// Remove the faults that a failure does not need, and print the history of the violated slot; requires --seed. With
+    /// --page, also draw that shorter run; with --trace, also list its faults
+    #[arg(long, requires = "seed")]
     explain: bool,
     /// The folder for each failed run's trace, history and HTML page
     #[arg(long, value_name = "FOLDER", default_value = "simulator-failures")]
@@ -125,23 +126,32 @@ pub fn run(args: Args) -> ExitCode {
 pub(super) fn run_engines(args: &Options, engines: &[EngineKind], command: Option<&str>) -> ExitCode {
     // The failure of a run contains the panic's message.
     std::panic::set_hook(Box::new(|_| {}));
+    if args.explain {
+        return print_explanation(args, engines);
+    }
     if let Some((seed, path)) = args.seed.zip(args.page.as_ref()) {
         return write_page(Page::of_case(args.case(seed)), engines, path);
-    }
-    if args.explain {
-        return print_explanation(&args.case(args.seed.unwrap_or_default()), engines);
     }
     if args.trace { trace(args, engines) } else { run_all(args, engines, command) }
 }
 
-fn print_explanation(case: &Case, engines: &[EngineKind]) -> ExitCode {
-    let mut code = ExitCode::SUCCESS;
+/// Explains the first engine that fails.
+fn print_explanation(args: &Options, engines: &[EngineKind]) -> ExitCode {
+    let case = args.case(args.seed.unwrap_or_default());
     for &engine in engines {
-        let failure = run_case_with(engine, case).err().inspect(|_| code = ExitCode::FAILURE);
-        let text = failure.map_or("passes.".to_owned(), |failure| format!("fails. {}", explain_with(engine, failure)));
-        let _ = writeln!(io::stdout(), "{} {case} {text}", engine.label);
+        let Err(failure) = run_case_with(engine, &case) else {
+            let _ = writeln!(io::stdout(), "{} {case} passes.", engine.label);
+            continue;
+        };
+        let (text, shrunk) = explain_with(engine, failure);
+        let _ = writeln!(io::stdout(), "{} {case} fails. {text}", engine.label);
+        if args.trace {
+            let _ = writeln!(io::stdout(), "{}", shrunk.plan);
+        }
+        let page = Page::of_plan(case, *shrunk.knobs, shrunk.plan);
+        return args.page.as_ref().map_or(ExitCode::FAILURE, |path| write_page(page, &[engine], path));
     }
-    code
+    ExitCode::SUCCESS
 }
 
 fn trace(args: &Options, engines: &[EngineKind]) -> ExitCode {

@@ -66,7 +66,7 @@ function showRow(row) {
     moveCursor(column.svg, cursor);
     showHeads(column.heads, states, column.xOf);
     showEvents(column.events, column, cursor);
-    showLogs(column.logs, states);
+    showLogs(column.logs, states, column.run.violated_slot);
   }
 }
 

@@ -9,6 +9,10 @@ const ENGINE_TITLES = new Map([
   ["raft", "Raft"],
   ["paxos", "Multi-Paxos"],
   ["quepaxa", "QuePaxa"],
+  ["plain", "Plain Multi-Paxos"],
+  ["mencius", "Mencius"],
+  ["fast", "Fast Paxos"],
+  ["pigpaxos", "PigPaxos"],
   ["switch", "The engines in turn"],
 ]);
 
@@ -60,12 +64,13 @@ function cellOf(state, index) {
   return isHole ? { className: "hole", value: "hole" } : { className: "absent" };
 }
 
-function showLogs(logs, states) {
-  const last = Math.max(1, ...states.map(lastIndexOf));
+function showLogs(logs, states, violatedSlot) {
+  const last = violatedSlot ? violatedSlot + 1 : Math.max(1, ...states.map(lastIndexOf));
   const first = Math.max(1, last - INDEXES_MAX + 1);
   const indexes = Array.from({ length: last - first + 1 }, (_, place) => first + place);
   const table = logs.text(null).append("table");
-  table.append("tr").selectAll("th").data(["log index", ...indexes]).join("th").text((text) => text);
+  table.append("tr").selectAll("th").data(["log index", ...indexes]).join("th").text((text) => text)
+    .filter((index) => index === violatedSlot).text(null).append("mark").text((index) => `${index}: violated`);
   const rows = table.selectAll(null).data(states).join("tr").attr("class", (state) => state.role);
   const heads = rows.append("th").attr("scope", "row")
     .attr("title", (state) => state.members && `members ${state.members}`);

@@ -390,10 +390,8 @@ impl<'a, P: Checkable> Step<'a, P> {
     fn send(&mut self, messages: Vec<Outgoing<P::Message>>) {
         let (from, scope) = (self.reaction.node.id, self.scope);
         let is_included = |outgoing: &Outgoing<P::Message>| match P::name(&outgoing.message).as_str() {
-            "HeartbeatReply" => false,
-            "Heartbeat" | "Nack" | "Propose" => scope.all_messages,
-            // Each request has a new number, and a node that drives its slots learns them without a request.
-            "LearnRequest" if P::FAMILY == Family::QuePaxa => scope.all_messages,
+            name if P::UNMODELLED.always.contains(&name) => false,
+            name if P::UNMODELLED.by_default.contains(&name) => scope.all_messages,
             _ => !exceeds_last_step(&outgoing.message, scope),
         };
         let included = messages.into_iter().filter(|it| it.to.0 <= u64::from(self.scope.nodes)).filter(is_included);

@@ -6,7 +6,7 @@ use std::hash::{Hash, Hasher};
 
 use consensus_api::codec::{self, CodecError};
 
-use super::{CarriedEntries, DurableClaims, Protocol};
+use super::{CarriedEntries, DurableClaims, InvariantError, Protocol, Sending};
 
 /// A message of any engine. It prints, compares and hashes exactly like the engine's own message, so the fingerprint of
 /// a run does not depend on this wrapper.
@@ -20,6 +20,8 @@ pub trait DescribedMessage: Any + fmt::Debug + Send + Sync {
     fn name(&self) -> String;
     /// Calls [`Protocol::claims`].
     fn claims(&self) -> DurableClaims;
+    /// Calls [`Protocol::check_sent`].
+    fn check_sent(&self, sending: Sending<'_>) -> Result<(), InvariantError>;
     /// Calls [`Protocol::is_vote`].
     fn is_vote(&self) -> bool;
     /// Calls [`Protocol::carried_entries`].
@@ -60,6 +62,10 @@ impl<P: Protocol> DescribedMessage for MessageOf<P> {
 
     fn claims(&self) -> DurableClaims {
         P::claims(&self.0)
+    }
+
+    fn check_sent(&self, sending: Sending<'_>) -> Result<(), InvariantError> {
+        P::check_sent(&self.0, sending)
     }
 
     fn is_vote(&self) -> bool {

@@ -1,6 +1,8 @@
 //! Runs any protocol in the simulator without a description of its messages.
 
+use std::fmt;
 use std::hash::Hash;
+use std::marker::PhantomData;
 use std::sync::Arc;
 
 use consensus_api::{
@@ -8,14 +10,23 @@ use consensus_api::{
     Protocol, ProtocolInput, ProtocolOutput, ReadMode, Recovered, Rejection, RequestId, Rollback, codec,
 };
 
-use super::{CarriedEntries, DescribedProtocol, DurableClaims, Family};
+use super::{CarriedEntries, DescribedProtocol, DurableClaims, Family, Invariant, InvariantError, Sending};
 
-/// The protocol `P` with the checks of [`Family::General`]. Traces show the `Debug` text of its messages.
-#[derive(Debug)]
-pub struct General<P>(P);
+/// The protocol `P` with the checks of [`Family::General`] and the invariant `I`. Traces show the `Debug` text of its messages.
+pub struct General<P, I = ()>(P, PhantomData<fn() -> I>);
 
-impl<P: Protocol<Message: Clone + Eq + Hash + Sync>> DescribedProtocol for General<P> {
+impl<P: fmt::Debug, I> fmt::Debug for General<P, I> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl<P: Protocol<Message: Clone + Eq + Hash + Sync>, I: Invariant<P::Message>> DescribedProtocol for General<P, I> {
     const FAMILY: Family = Family::General;
+
+    fn check_sent(message: &Self::Message, sending: Sending<'_>) -> Result<(), InvariantError> {
+        sending.check::<I, _>(message)
+    }
 
     fn describe(message: &Self::Message) -> String {
         format!("{message:?}")
@@ -39,13 +50,13 @@ impl<P: Protocol<Message: Clone + Eq + Hash + Sync>> DescribedProtocol for Gener
 }
 
 #[deny(clippy::missing_trait_methods)]
-impl<P: Protocol> Protocol for General<P> {
+impl<P: Protocol, I: 'static> Protocol for General<P, I> {
     type Message = P::Message;
 
     const ENGINES: &'static [EngineInfo] = P::ENGINES;
 
     fn recover(config: EngineConfig, recovered: Recovered, now: MonoTime) -> Result<Self, EngineError> {
-        P::recover(config, recovered, now).map(General)
+        P::recover(config, recovered, now).map(|protocol| General(protocol, PhantomData))
     }
 
     fn step(&mut self, now: MonoTime, input: ProtocolInput<Self::Message>) {

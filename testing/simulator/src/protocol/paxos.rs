@@ -5,12 +5,14 @@ use engine_multipaxos::message::Wanted;
 use engine_multipaxos::{Message, MultiPaxosProtocol};
 
 use super::{
-    CarriedEntries, ClaimedBallot, DescribedProtocol, DurableClaims, EntryClaim, Family, PromisedSlots, granted, list,
+    CarriedEntries, ClaimedBallot, DescribedProtocol, DurableClaims, EntryClaim, Family, PromisedSlots,
+    UnmodelledMessages, granted, list,
 };
 use crate::protocol::describe;
 
 impl DescribedProtocol for MultiPaxosProtocol {
     const FAMILY: Family = Family::Paxos;
+    const UNMODELLED: UnmodelledMessages = UnmodelledMessages::BUILT_IN;
 
     fn claims(message: &Message) -> DurableClaims {
         match message {

@@ -8,7 +8,8 @@ use engine_quepaxa::{Message, QuePaxaProtocol};
 
 use super::paxos::slots;
 use super::{
-    CarriedEntries, ClaimedBallot, DescribedProtocol, DurableClaims, EntryClaim, Family, largest_entry_bytes, list,
+    CarriedEntries, ClaimedBallot, DescribedProtocol, DurableClaims, EntryClaim, Families, Family, UnmodelledMessages,
+    largest_entry_bytes, list,
 };
 use crate::protocol::describe;
 
@@ -16,6 +17,10 @@ const ITEMS_LISTED_MAX: usize = 5;
 
 impl DescribedProtocol for QuePaxaProtocol {
     const FAMILY: Family = Family::QuePaxa;
+    const FAMILIES: Families = Families::leaderless(Family::QuePaxa);
+    // Each LearnRequest has a new number, and a node that drives its slots learns them without a request.
+    const UNMODELLED: UnmodelledMessages =
+        UnmodelledMessages { by_default: &["Heartbeat", "Propose", "LearnRequest"], ..UnmodelledMessages::BUILT_IN };
 
     fn claims(message: &Message) -> DurableClaims {
         // A later request may have replaced the entry by another value of the same round.

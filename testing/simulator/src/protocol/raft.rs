@@ -5,11 +5,15 @@ use engine_raft::message::{AppendOutcome, Conflict};
 use engine_raft::{Message, RaftProtocol};
 
 use super::paxos::slots;
-use super::{CarriedEntries, ClaimedBallot, DescribedProtocol, DurableClaims, EntryClaim, Family, granted, position};
+use super::{
+    CarriedEntries, ClaimedBallot, DescribedProtocol, DurableClaims, EntryClaim, Family, UnmodelledMessages, granted,
+    position,
+};
 use crate::protocol::describe;
 
 impl DescribedProtocol for RaftProtocol {
     const FAMILY: Family = Family::Raft;
+    const UNMODELLED: UnmodelledMessages = UnmodelledMessages::BUILT_IN;
 
     fn claims(message: &Message) -> DurableClaims {
         let term = |ballot: Ballot| DurableClaims::ballot(Ballot::new(ballot.round, NodeId::NONE));

@@ -6,7 +6,10 @@ use engine_multipaxos::MultiPaxosProtocol;
 use engine_quepaxa::QuePaxaProtocol;
 use engine_raft::RaftProtocol;
 
-use super::{CarriedEntries, DescribedProtocol, DurableClaims, Families, Family, largest_entry_bytes};
+use super::{
+    CarriedEntries, DescribedProtocol, DurableClaims, Families, Family, InvariantError, Sending, UnmodelledMessages,
+    largest_entry_bytes,
+};
 use crate::protocol::describe;
 
 /// A cluster that starts with Multi-Paxos, and can switch to Raft and QuePaxa. Random schedules switch among them.
@@ -14,11 +17,11 @@ pub type Switching = ProtocolEngine<Switchable<MultiPaxosProtocol, RaftProtocol,
 
 /// Calls the function of the protocol to which the message belongs.
 macro_rules! delegate {
-    ($function:ident($message:expr)) => {
+    ($function:ident($message:expr $(, $argument:expr)?)) => {
         match $message {
-            OneOf::First(message) => A::$function(message),
-            OneOf::Second(message) => B::$function(message),
-            OneOf::Third(message) => C::$function(message),
+            OneOf::First(message) => A::$function(message $(, $argument)?),
+            OneOf::Second(message) => B::$function(message $(, $argument)?),
+            OneOf::Third(message) => C::$function(message $(, $argument)?),
         }
     };
 }
@@ -26,7 +29,15 @@ macro_rules! delegate {
 impl<A: DescribedProtocol, B: DescribedProtocol, C: DescribedProtocol> DescribedProtocol for Switchable<A, B, C> {
     const FAMILY: Family = A::FAMILY;
 
-    const FAMILIES: Families = Families([A::FAMILY, B::FAMILY, C::FAMILY]);
+    const FAMILIES: Families = Families([A::FAMILIES.0[0], B::FAMILIES.0[0], C::FAMILIES.0[0]]);
+    const UNMODELLED: UnmodelledMessages = A::UNMODELLED;
+
+    fn check_sent(message: &Self::Message, sending: Sending<'_>) -> Result<(), InvariantError> {
+        match message {
+            EraMessage::Protocol { era, message } => delegate!(check_sent(message, Sending { era: *era, ..sending })),
+            _ => Ok(()),
+        }
+    }
 
     fn claims(message: &Self::Message) -> DurableClaims {
         match message {

@@ -2,7 +2,9 @@
 
 use engine_core::{Variation, Varied};
 
-use super::{CarriedEntries, DescribedProtocol, DurableClaims, Families, Family};
+use super::{
+    CarriedEntries, DescribedProtocol, DurableClaims, Families, Family, InvariantError, Sending, UnmodelledMessages,
+};
 
 #[deny(clippy::missing_trait_methods)]
 impl<V: Variation> DescribedProtocol for Varied<V>
@@ -14,6 +16,11 @@ where
     const FAMILY: Family = <V::Base as DescribedProtocol>::FAMILY;
 
     const FAMILIES: Families = <V::Base as DescribedProtocol>::FAMILIES;
+    const UNMODELLED: UnmodelledMessages = <V::Base as DescribedProtocol>::UNMODELLED;
+
+    fn check_sent(message: &Self::Message, sending: Sending<'_>) -> Result<(), InvariantError> {
+        <V::Base as DescribedProtocol>::check_sent(message, sending)
+    }
 
     fn describe(message: &Self::Message) -> String {
         <V::Base as DescribedProtocol>::describe(message)

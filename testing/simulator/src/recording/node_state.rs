@@ -49,10 +49,20 @@ impl Serialize for LoggedEntry {
 
 impl NodeState {
     /// Returns the state of a node whose log is its disk plus the `pending` writes. A node without a status is down.
-    pub(crate) fn new(id: NodeId, status: Option<&EngineStatus>, disk: &Disk, pending: &VecDeque<Write>) -> NodeState {
+    /// With a violated slot, the log ends just after that slot.
+    pub(crate) fn new(
+        id: NodeId,
+        status: Option<&EngineStatus>,
+        disk: &Disk,
+        pending: &VecDeque<Write>,
+        violated_slot: Option<LogIndex>,
+    ) -> NodeState {
         let base = disk.base().index.0;
         let written = pending.iter().filter_map(|write| write.entries.last()).map(|entry| entry.index);
-        let highest = written.fold(disk.durable_last_index(), LogIndex::max).0;
+        let highest = written
+            .fold(disk.durable_last_index(), LogIndex::max)
+            .0
+            .min(violated_slot.map_or(u64::MAX, |slot| slot.next().0));
         let entry = |index| logged_entry(disk, pending, LogIndex(index));
         let last = (base + 1..=highest).rev().find(|index| entry(*index).is_some()).unwrap_or(base);
         let first = base.max(last.saturating_sub(INDEXES_MAX)) + 1;

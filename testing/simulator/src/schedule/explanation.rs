@@ -15,10 +15,11 @@ const EARLIER_EVENTS_MAX: usize = 10;
 
 /// Returns the explanation. It takes one run for each planned fault.
 pub fn explain<P: Protocol>(failure: Box<Failure>) -> String {
-    explain_with(EngineKind::of::<P>(), failure)
+    explain_with(EngineKind::of::<P>(), failure).0
 }
 
-pub(crate) fn explain_with(engine: EngineKind, failure: Box<Failure>) -> String {
+/// Returns the explanation, and the failure with the remaining faults.
+pub(crate) fn explain_with(engine: EngineKind, failure: Box<Failure>) -> (String, Box<Failure>) {
     let planned = failure.plan.faults.len();
     let failure = shrink(engine, failure);
     let history = match failure.slot {
@@ -26,10 +27,13 @@ pub(crate) fn explain_with(engine: EngineKind, failure: Box<Failure>) -> String 
             let lines = transcript::timed_lines(&slot_history(replay(engine, &failure), slot));
             format!("the history of slot {slot}:\n{}", lines.join("\n"))
         }
-        None => "The violation concerns no single slot; --trace prints all events.".to_owned(),
+        None => "The violation concerns no single slot.".to_owned(),
     };
-    let Failure { plan, what, .. } = *failure;
-    format!("It also fails with {} of its {planned} faults, in this {plan}\n{history}\n{what}", plan.faults.len())
+    let (needed, what) = (failure.plan.faults.len(), &failure.what);
+    (
+        format!("It also fails with {needed} of its {planned} faults; add --trace to list them.\n{history}\n{what}"),
+        failure,
+    )
 }
 
 /// Removes each fault without which the same invariant still fails, beginning with the last fault.

@@ -21,7 +21,7 @@ use replica::core::ActionHandler;
 use crate::checks::Violation;
 use crate::faults::plan::CrashPoint;
 use crate::network::{SendOutcome, SpanUs};
-use crate::protocol::AnyMessage;
+use crate::protocol::{AnyMessage, Sending};
 use crate::trace::{DropReason, Event, Packet};
 use crate::world::event_queue::Task;
 use crate::world::responses::Response;
@@ -130,6 +130,8 @@ impl World {
 
     fn send(&mut self, from: NodeId, outgoing: Outgoing<AnyMessage>) -> Result<(), Violation> {
         let Outgoing { to, lane, message, .. } = outgoing;
+        let found = message.check_sent(Sending { from, era: Default::default(), invariants: &mut self.invariants });
+        found.or_else(|error| self.checks.invariant_violated(error))?;
         if let Some((node, status)) = self.nodes.get(&from).and_then(|node| Some((node, node.status()?))) {
             let (claims, carried) = (message.claims(), message.carried_entries());
             self.checks.sent((from, &node.disk), status.commit_index, &claims, carried.as_ref())?;

@@ -94,7 +94,7 @@ impl World {
     /// Whether only a leader proposes in the current era, or a node that is up has not entered that era.
     fn needs_leader(&self) -> bool {
         let mut statuses = self.ids().into_iter().filter(|id| self.is_up(*id)).filter_map(|id| self.status(id));
-        !self.engine.families.is_quepaxa(self.era()) || statuses.any(|status| status.ballot.era() != self.era())
+        !self.engine.families.is_leaderless(self.era()) || statuses.any(|status| status.ballot.era() != self.era())
     }
 
     /// Whether the node runs at its normal speed on a working disk. Clock drift, blocked log output, and disks that are

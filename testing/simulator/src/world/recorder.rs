@@ -54,7 +54,8 @@ impl World {
         let no_writes = VecDeque::new();
         let pending = node.process.as_ref().map_or(&no_writes, |process| &process.writes);
         let status = node.status();
-        let mut state = NodeState::new(node.id, status.as_ref(), &node.disk, pending);
+        let violated_slot = self.recorder.as_ref().and_then(|recorder| recorder.violated_slot());
+        let mut state = NodeState::new(node.id, status.as_ref(), &node.disk, pending, violated_slot);
         state.engine = status.map(|status| self.engine.engines.in_era(status.ballot.era()).name.to_string());
         state.is_paused = node.process.as_ref().is_some_and(|process| process.paused);
         state.cut_to = self.nodes.keys().filter(|to| self.network.is_cut(node.id, **to)).map(|to| to.0).collect();

@@ -178,6 +178,9 @@ impl World {
         self.request_log.installed(id, (base.index, new_era), &mut self.checks.exemptions);
         // The end of an era removes its void entries.
         let after = self.status(id).filter(|status| status.ballot.era() == era);
+        // In the general family, a membership change may void the later entries too.
+        let after = after
+            .filter(|it| !self.engine.families.is_general(era) || it.membership.version == before.membership.version);
         let old_last = if self.engine.families.is_quepaxa(era) { self.last_valid_index(id) } else { Some(old_last) };
         if is_known && let Some((old_last, new_last)) = old_last.zip(after.map(|status| status.last_index)) {
             self.checks.log_after_install(
