@@ -11,8 +11,8 @@ use crate::figure::{Direction, Figure};
 use crate::plan::{Case, Check, Claim, Subject};
 use crate::results::{Experiment, Point};
 
-/// The engines that share everything but the protocol. Other engines also differ in how they are written.
-const SAME_BUT_PROTOCOL: [&str; 3] = ["raft", "paxos", "quepaxa"];
+/// The built-in engines share everything but the protocol. A plan may name a second such group.
+pub(crate) const BUILT_IN_ENGINES: [&str; 3] = ["raft", "paxos", "quepaxa"];
 
 /// Subject and case.
 type Series<'a> = (&'a str, &'a str);
@@ -224,7 +224,8 @@ impl Experiment {
             is_persistent &= replaced == Some(ordering);
             varied.extend(settings);
         }
-        let are_alike = [subject, baseline].iter().all(|it| SAME_BUT_PROTOCOL.contains(&it.engine.as_str()));
+        let are_alike = [subject, baseline].iter().all(|it| BUILT_IN_ENGINES.contains(&it.engine.as_str()))
+            || [subject, baseline].iter().all(|it| self.plan.same_but_protocol.contains(&it.engine));
         // Subjects that differ in their settings too may owe the difference to a setting that no variant changes.
         let is_isolated =
             is_persistent && !varied.is_empty() && differences(subject, baseline, case).is_subset(&varied);

@@ -46,6 +46,9 @@ pub(crate) struct Plan {
     pub baseline: String,
     /// Whether the A/A control, which is the second run of the baseline, is left out.
     pub baseline_once: bool,
+    /// Engines that share everything but their protocols, as the built-in engines do.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub same_but_protocol: Vec<String>,
     pub rounds: Option<usize>,
     /// Whether all subjects run at the same time. Use this only for light loads, whose times come from timers and
     /// links.

@@ -76,6 +76,9 @@ pub(crate) struct Point {
     /// The CPU time of the leader's threads, by their name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub leader_threads: BTreeMap<String, ThreadsCpu>,
+    /// The same for the follower with the most CPU time.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub follower_threads: BTreeMap<String, ThreadsCpu>,
     /// The course of the window, if the case has an event.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub timeline: Vec<Interval>,

@@ -30,6 +30,8 @@ pub struct Scenario {
     pub leader: Option<u64>,
     /// The links between the founders once the leader is elected. It is empty if a real run would need no relay.
     pub links: Vec<Link>,
+    /// The bytes per second that each node can send to all its peers together.
+    pub node_rate_bytes_per_s: Option<u64>,
     /// The client protocol of all loads.
     pub protocol: Protocol,
     /// One load for each group of clients.

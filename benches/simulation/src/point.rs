@@ -53,6 +53,7 @@ impl Simulation<'_> {
         }
         self.wait_in_sync().await?;
         self.set_links(links);
+        self.cluster.peers.limit_senders(self.scenario.node_rate_bytes_per_s);
         Ok(())
     }
 

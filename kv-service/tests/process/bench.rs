@@ -234,7 +234,8 @@ async fn inserts_and_scans_work_over_both_protocols() {
     }
     run(&mut cluster.bench("--clients 4 --keys 20 --reads 50 --count 40 --warmup 0 --keep-keys")).ok();
     assert_eq!(cluster.output_of("scan bench- --limit 100").lines().count(), 20);
-    for wrong in ["--rate 0", "--distribution normal", "--value-bytes 9..3", "--count 5 --duration 5", "--spread"] {
+    for wrong in ["--rate 0", "--distribution normal", "--value-bytes 9..3", "--count 5 --duration 5", "--spread --pin"]
+    {
         let ended = run(&mut cluster.bench(wrong));
         assert_eq!((ended.status, ended.stderr.lines().count()), (Some(2), 1), "{wrong}");
     }

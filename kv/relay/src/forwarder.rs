@@ -9,7 +9,7 @@
 //! packet.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -63,6 +63,8 @@ pub(crate) struct Forwarder {
     name: LinkName,
     started: Instant,
     state: Mutex<State>,
+    /// The limited network card of the sender, which its packets pass before any of its links.
+    pub(crate) card: OnceLock<Arc<Mutex<Link>>>,
     /// Signals that a newly queued packet is due before the packet that `deliver` is waiting for.
     queued_earlier: Notify,
 }
@@ -70,7 +72,7 @@ pub(crate) struct Forwarder {
 impl Forwarder {
     pub(crate) fn new(name: LinkName, seed: u64, started: Instant) -> Forwarder {
         let state = State { link: Link::new(name, seed), queue: DelayQueue::default() };
-        Forwarder { name, started, state: Mutex::new(state), queued_earlier: Notify::new() }
+        Forwarder { name, started, state: Mutex::new(state), card: OnceLock::new(), queued_earlier: Notify::new() }
     }
 
     /// Forwards a packet to `destination`.
@@ -87,7 +89,8 @@ impl Forwarder {
         let State { link, queue } = &mut *state;
         // Read the clock under the lock, so that the link's time is monotonic.
         let now = self.started.elapsed();
-        let PacketAction::Delivered { at, copy_at } = link.offer(now, packet.len()) else { return 0 };
+        let Some(sent_at) = self.pass_card(now, packet.len()) else { return 0 };
+        let PacketAction::Delivered { at, copy_at } = link.offer(sent_at, packet.len()) else { return 0 };
         let waited_for = queue.next_at();
         let mut due_now = 0;
         for at in [Some(at), copy_at].into_iter().flatten() {
@@ -103,6 +106,11 @@ impl Forwarder {
             self.queued_earlier.notify_one();
         }
         due_now
+    }
+
+    /// Returns when a packet has left the sender's network card, or `None` if the card's queue is full.
+    fn pass_card(&self, now: Duration, len: usize) -> Option<Duration> {
+        self.card.get().map_or(Some(now), |card| card.lock().pass_at_rate(now, len))
     }
 
     /// Sends queued packets when they are due, forever.

@@ -183,7 +183,7 @@ impl Link {
     }
 
     /// Returns the time at which the packet has been transmitted at the limited rate, or `None` if the queue is full.
-    fn pass_at_rate(&mut self, now: Duration, len: usize) -> Option<Duration> {
+    pub(crate) fn pass_at_rate(&mut self, now: Duration, len: usize) -> Option<Duration> {
         let rate = self.faults.rate_bytes_per_s;
         if rate == 0 {
             return Some(now);

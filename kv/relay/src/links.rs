@@ -3,9 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+
 use crate::error::RelayError;
-use crate::faults::Change;
+use crate::faults::{Change, Faults};
 use crate::forwarder::Forwarder;
+use crate::link::Link;
 use crate::names::{LinkName, LinkPattern};
 use crate::report::LinkReport;
 
@@ -32,6 +35,22 @@ impl Links {
             forwarder.change(change)?;
         }
         Ok(selected.into_iter().map(Forwarder::report).collect())
+    }
+
+    /// Limits the bytes per second that each node sends on all its links together. A packet beyond the default queue is lost
+    /// before it enters its link, so no counter shows it.
+    ///
+    /// # Errors
+    /// [`RelayError::OutOfRange`] if the rate is invalid.
+    pub fn limit_senders(&self, rate_bytes_per_s: u64) -> Result<(), RelayError> {
+        let faults =
+            Faults::default().with(&Change { rate_bytes_per_s: Some(rate_bytes_per_s), ..Change::default() })?;
+        let mut cards = BTreeMap::new();
+        for (name, forwarder) in &*self.forwarders {
+            let card = cards.entry(name.from).or_insert_with(|| Arc::new(Mutex::new(Link::new(*name, 0))));
+            forwarder.card.get_or_init(|| card.clone()).lock().set_faults(faults.clone());
+        }
+        Ok(())
     }
 
     /// Removes all faults of the selected links, and returns the links' new state.

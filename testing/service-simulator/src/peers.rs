@@ -3,6 +3,8 @@
 //! ```text
 //!   send ──▶ a queue for each lane ──the urgent lanes first, at the link's rate──▶ connection ──▶ the peer's inbox
 //! ```
+//!
+//! If the nodes' network cards have a rate, the links of a sender take turns at its card.
 
 pub(crate) mod connection;
 
@@ -54,7 +56,29 @@ struct State {
     /// The nodes whose host is down too, and so reports no closed port.
     dead_hosts: BTreeSet<NodeId>,
     traffic: BTreeMap<NodeId, Traffic>,
+    cards: Cards,
     random: SeededRandom,
+}
+
+/// The network cards of all nodes. They limit only what a node sends.
+#[derive(Default)]
+struct Cards {
+    bytes_per_second: Option<u64>,
+    free_at: BTreeMap<NodeId, Instant>,
+}
+
+impl Cards {
+    /// Queues bytes at a node's card, and returns the time until they have left it.
+    fn send(&mut self, node: NodeId, bytes: u64) -> Duration {
+        let (Some(rate), now) = (self.bytes_per_second, Instant::now()) else { return Duration::ZERO };
+        let free_at = self.free_at.entry(node).or_insert(now);
+        *free_at = now.max(*free_at) + transmission_time(bytes, rate);
+        *free_at - now
+    }
+}
+
+fn transmission_time(bytes: u64, bytes_per_second: u64) -> Duration {
+    Duration::from_nanos(bytes * 1_000_000_000 / bytes_per_second)
 }
 
 #[derive(Default)]
@@ -93,6 +117,7 @@ impl PeerNetwork {
             hints,
             dead_hosts,
             traffic,
+            cards: Cards::default(),
             random: SeededRandom::new(runtime::random()),
         })))
     }
@@ -108,6 +133,11 @@ impl PeerNetwork {
             Some(false) => (link.held, link.queues, link.queued_bytes) = Default::default(),
             None => {}
         }
+    }
+
+    /// Limits the bytes per second that each node sends to all its peers together. The rate must be above zero.
+    pub fn limit_senders(&self, bytes_per_second: Option<u64>) {
+        self.0.lock().cards.bytes_per_second = bytes_per_second;
     }
 
     pub(crate) fn traffic(&self, node: NodeId) -> Traffic {
@@ -157,15 +187,17 @@ impl PeerNetwork {
     }
 
     /// Sends the waiting messages of a link, or their next slice if the link has a rate.
-    fn transmit(&self, direction: Direction, link: &mut Link, random: &mut SeededRandom) {
+    fn transmit(&self, direction: Direction, link: &mut Link, cards: &mut Cards, random: &mut SeededRandom) {
         while !link.is_sending
             && let Some(lane) = link.next_lane()
         {
             link.last_lane = lane;
             let queue = &mut link.queues[lane];
-            let (rate, unsent_bytes) = (link.connection.path.bytes_per_second, queue[0].unsent_bytes);
+            let rate = link.connection.path.bytes_per_second.into_iter().chain(cards.bytes_per_second).min();
+            let unsent_bytes = queue[0].unsent_bytes;
             let slice = rate.map_or(unsent_bytes, |rate| unsent_bytes.min(SLICE_BYTES_MIN.max(rate / 1000)));
-            let took = rate.map_or(Duration::ZERO, |rate| Duration::from_nanos(slice * 1_000_000_000 / rate));
+            let took =
+                rate.map_or(Duration::ZERO, |rate| transmission_time(slice, rate).max(cards.send(direction.0, slice)));
             queue[0].unsent_bytes -= slice;
             if slice == unsent_bytes
                 && let Some(message) = queue.pop_front()
@@ -184,10 +216,10 @@ impl PeerNetwork {
     }
 
     fn on_slice_sent(&self, direction: Direction) {
-        let State { links, random, .. } = &mut *self.0.lock();
+        let State { links, cards, random, .. } = &mut *self.0.lock();
         let link = links.entry(direction).or_default();
         link.is_sending = false;
-        self.transmit(direction, link, random);
+        self.transmit(direction, link, cards, random);
     }
 
     fn deliver_at(&self, due: MonoTime, direction: Direction, message: Message) {
@@ -225,7 +257,7 @@ pub(crate) struct PeerTransport {
 #[async_trait]
 impl Transport for PeerTransport {
     fn send(&self, to: NodeId, lane: Lane, payload: Bytes) {
-        let State { links, running, dead_hosts, traffic, random, .. } = &mut *self.network.0.lock();
+        let State { links, running, dead_hosts, traffic, cards, random, .. } = &mut *self.network.0.lock();
         let (link, bytes) = (links.entry((self.node, to)).or_default(), payload.len());
         let is_open = link.connection.is_connected(clock::now()) && link.queued_bytes < QUEUE_BYTES_MAX;
         if is_open && !link.connection.is_cut() && !running.contains_key(&to) && !dead_hosts.contains(&to) {
@@ -246,7 +278,7 @@ impl Transport for PeerTransport {
             replication_streams: self.replication_streams,
             inbox: inbox.clone(),
         });
-        self.network.transmit((self.node, to), link, random);
+        self.network.transmit((self.node, to), link, cards, random);
     }
 
     async fn receive(&self, batch: &mut Vec<Incoming>) -> bool {

@@ -105,6 +105,9 @@ impl<'a> Cluster<'a> {
             self.start_node(id).await?;
             self.wait_in_sync().await?;
         }
+        if let Some((relay, rate)) = self.relay.as_ref().zip(case.node_rate_bytes_per_s) {
+            relay.links().limit_senders(rate)?;
+        }
         self.set_links(&case.initial_links()?)
     }
 

@@ -108,9 +108,10 @@ impl Reading {
     /// Adds the costs since an earlier reading to a point. Without `operations`, there are no costs per operation.
     pub(super) fn add_costs(&self, point: &mut Point, earlier: &Reading, operations: Option<f64>) {
         point.figures.extend(self.figures_since(earlier, operations));
-        let leader = earlier.nodes.get(&self.leader).zip(self.nodes.get(&self.leader));
-        if let Some(((before, after), operations)) = leader.zip(operations) {
-            leader_cpu::add(point, &before.0, &after.0, operations);
+        let readings = |id| Some((&earlier.nodes.get(id)?.0, &self.nodes.get(id)?.0));
+        if let Some((leader, operations)) = readings(&self.leader).zip(operations) {
+            let followers = self.nodes.keys().filter(|id| **id != self.leader).filter_map(readings);
+            leader_cpu::add(point, leader, followers, operations);
         }
     }
 

@@ -115,6 +115,7 @@ impl SimulatedRound<'_> {
             voters: case.nodes,
             leader: case.leader,
             links: case.initial_links()?,
+            node_rate_bytes_per_s: case.node_rate_bytes_per_s,
             protocol,
             loads: (0..).zip(&routes).map(load).collect(),
             warmup_ms: case.warmup_ms,

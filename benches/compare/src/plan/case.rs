@@ -52,6 +52,9 @@ pub(crate) struct Case {
     pub regions: Vec<Region>,
     /// The link faults, applied in order after the delays of the regions.
     pub links: Vec<LinkFaults>,
+    /// The bytes per second that each founder can send to all other founders together.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node_rate_bytes_per_s: Option<u64>,
     /// The MTU of the network of the nodes and the clients. If unset, they use the machine's network.
     pub mtu_bytes: Option<u16>,
     /// The number of puts to random keys that the store receives before the load.
@@ -124,6 +127,7 @@ impl Default for Case {
             engine_flags: BTreeMap::new(),
             node_flags: BTreeMap::new(),
             links: Vec::new(),
+            node_rate_bytes_per_s: None,
             mtu_bytes: None,
             aged_puts: 0,
             protocol: Protocol::Native,
@@ -232,6 +236,7 @@ impl Case {
     /// Returns whether the links have faults at any time.
     pub(crate) fn needs_relay(&self) -> bool {
         !(self.links.is_empty() && self.regions.is_empty() && self.open_tail.is_none())
+            || self.node_rate_bytes_per_s.is_some()
             || self.has_event(Event::changes_links)
             || self.random_faults.iter().any(|it| matches!(it.fault, RandomFault::Links(_)))
             || self.backlog.is_some_and(|backlog| backlog.partitioned.is_some())
@@ -312,7 +317,7 @@ impl Case {
         rules.chain(self.own_load_rules(subject)).try_for_each(check)
     }
 
-    fn cluster_rules(&self) -> [(bool, &'static str); 8] {
+    fn cluster_rules(&self) -> [(bool, &'static str); 10] {
         let is_node = |id: &u64| (1..=self.nodes).contains(id);
         let is_id = |id: &String| {
             id.parse().is_ok_and(|id: u64| (1..=self.nodes.saturating_add(self.learners().max(1))).contains(&id))
@@ -322,11 +327,17 @@ impl Case {
             ((1..=MEMBERS_MAX as u64).contains(&self.nodes), "set nodes to 1 to 32"),
             (self.named_nodes().iter().all(is_node), "name only nodes from 1 to the number of nodes"),
             (self.node_flags.keys().all(is_id), "give node_flags the ids of nodes"),
+            (self.node_rate_bytes_per_s.is_none_or(|rate| rate >= 1000), "set node_rate_bytes_per_s to at least 1000"),
+            // A node that joins does not use the relay.
+            (
+                self.node_rate_bytes_per_s.is_none() || self.learners() == 0,
+                "leave out promote beside node_rate_bytes_per_s",
+            ),
             (self.mtu_bytes.is_none_or(|bytes| bytes >= MTU_BYTES_MIN), "set mtu_bytes to at least 1280"),
             // The relay and the other loads run in this process, which is outside the nodes' network namespace.
             (
                 self.mtu_bytes.is_none() || (has_bench_load && !self.needs_relay()),
-                "leave out links, regions, open_tail, ranges, kubernetes and storage beside mtu_bytes",
+                "leave out links, node_rate_bytes_per_s, regions, open_tail, ranges, kubernetes and storage beside mtu_bytes",
             ),
             (self.aged_puts <= AGED_PUTS_MAX, "set aged_puts to at most 1000000000"),
             (
@@ -341,7 +352,7 @@ impl Case {
         ]
     }
 
-    fn load_rules(&self, subject: &Subject) -> [(bool, &'static str); 8] {
+    fn load_rules(&self, subject: &Subject) -> [(bool, &'static str); 7] {
         let protocol = subject.protocol_in(self);
         [
             (
@@ -352,7 +363,6 @@ impl Case {
             (self.workload.is_none() || self.reads_percent.is_none(), "choose one of workload and reads_percent"),
             (self.arrivals.is_none() || self.rate_per_s.is_some(), "set rate_per_s, or leave out arrivals"),
             (!self.spread || self.client.is_none(), "choose one of client and spread"),
-            (!self.spread || protocol != Protocol::Native, "set protocol to \"http\" or \"etcd\" to spread the load"),
             (self.watchers.is_none() || protocol == Protocol::Etcd, "set protocol to \"etcd\" to measure watchers"),
             (
                 (1..=SIMULATED_WINDOW_MS_MAX).contains(&self.window_ms) && self.warmup_ms <= TIME_MS_MAX,
@@ -416,7 +426,7 @@ impl Case {
             ),
             (
                 !subject.is_etcd() || (suits_etcd && all(&|_, event| event.is_signal())),
-                "etcd can only be killed, restarted and paused; leave out other faults, leader, links, regions and backlog",
+                "etcd can only be killed, restarted and paused; leave out other faults, leader, links, rates, regions and backlog",
             ),
         ]
     }

@@ -90,7 +90,7 @@ pub(crate) enum Event {
     /// A further learner, which has caught up, becomes a voter.
     Promote,
     Remove(u64),
-    /// Switches from Raft to Multi-Paxos, and from any other engine to Raft.
+    /// Switches from Raft to Multi-Paxos, and from any other engine to Raft. The next switch returns to the first engine.
     Switch,
 }
 

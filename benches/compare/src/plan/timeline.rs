@@ -122,7 +122,8 @@ impl Case {
         Fault::Links(LinkFaults { between: Some([nodes.to_vec(), (1..=self.nodes).collect()]), into: None, faults })
     }
 
-    fn scripted_edits(&self, mut engine: &str) -> Edits {
+    fn scripted_edits(&self, engine: &str) -> Edits {
+        let mut engines = [engine, if engine == "raft" { "paxos" } else { "raft" }];
         let (events, mut edits, mut learners) = (self.events(), Edits::default(), self.nodes + 1..);
         if let Some((at_ms, _)) = events.first().filter(|_| self.backlog.is_some_and(|it| it.partitioned.is_some())) {
             edits.add(self.warmup_ms + at_ms, Edit::Heal);
@@ -136,8 +137,8 @@ impl Case {
                 Event::Promote => change(scenario::Change::Promote(learners.next().unwrap_or_default())),
                 Event::Remove(node) => change(scenario::Change::Remove(node)),
                 Event::Switch => {
-                    engine = if engine == "raft" { "paxos" } else { "raft" };
-                    change(scenario::Change::Switch(engine.to_owned()));
+                    engines.reverse();
+                    change(scenario::Change::Switch(engines[0].to_owned()));
                 }
                 Event::SlowMinority { delay_us, every_ms } => {
                     let heal = events[number..].iter().find(|(_, event)| **event == Event::Heal);

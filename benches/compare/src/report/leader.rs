@@ -2,6 +2,7 @@
 //!
 //! A thread has one second of CPU time per second. So the ceiling is set by the longest of three times per operation:
 //! the leader's time divided by the cores, a pool's time divided by its threads, and the time of any other thread.
+//! The same holds for the busiest follower, which may be the limit if followers propose or relay.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ use super::tables::Runs;
 use super::words;
 use crate::figure::Figure;
 use crate::plan::{Case, Subject};
-use crate::results::{Experiment, ThreadsCpu};
+use crate::results::{Experiment, Point, ThreadsCpu};
 
 const CORES: [u32; 2] = [8, 32];
 /// The names of the thread pools that serve clients, each with the cores for which a node starts one such thread.
@@ -45,7 +46,8 @@ pub(super) fn write(runs: &Runs<'_>, document: &mut Document) {
 
 fn row(prefix: &str, run: &Experiment, case: &Case, subject: &Subject) -> Option<Vec<Text>> {
     let of = (subject.name.as_str(), case.name.as_str());
-    let (leader_us, threads) = (run.summary(Figure::LeaderCpuPerOperationUs, of)?.center()?, mean_threads(run, of));
+    let (leader_us, threads) =
+        (run.summary(Figure::LeaderCpuPerOperationUs, of)?.center()?, mean_threads(run, of, |it| &it.leader_threads));
     let (busiest, busiest_us) = busiest_thread(run, of)?;
     let mut listed = Vec::from_iter(threads.iter().filter(|(_, cpu)| cpu.total_us >= LISTED_SHARE_MIN * leader_us));
     listed.sort_by(|one, other| other.1.total_us.total_cmp(&one.1.total_us));
@@ -55,7 +57,8 @@ fn row(prefix: &str, run: &Experiment, case: &Case, subject: &Subject) -> Option
         Text::new(&Unit::Time.show(leader_us)).note(&listed.join(", ")),
         Text::new(&Unit::Time.show(busiest_us)).note(busiest),
     ];
-    row.extend(CORES.map(|cores| match ceiling(leader_us, &threads, cores) {
+    let follower = mean_threads(run, of, |it| &it.follower_threads);
+    row.extend(CORES.map(|cores| match with_follower(ceiling(leader_us, &threads, cores), &follower, cores) {
         // Go moves goroutines between threads, so etcd's threads do not show which of its work is serial.
         _ if subject.is_etcd() => Text::new("–"),
         (limit, us) => Text::new(&Unit::Rate.show(1e6 / us)).note(&limit),
@@ -65,14 +68,18 @@ fn row(prefix: &str, run: &Experiment, case: &Case, subject: &Subject) -> Option
 
 /// Returns the name of the leader's busiest thread, and its mean CPU time per operation.
 pub(super) fn busiest_thread<'a>(run: &'a Experiment, of: (&'a str, &'a str)) -> Option<(&'a str, f64)> {
-    let threads = mean_threads(run, of).into_iter().map(|(name, cpu)| (name, cpu.busiest_us));
+    let threads = mean_threads(run, of, |it| &it.leader_threads).into_iter().map(|(name, cpu)| (name, cpu.busiest_us));
     threads.max_by(|one, other| one.1.total_cmp(&other.1))
 }
 
 /// Returns the arithmetic means over the rounds, because a background thread may be idle in some rounds.
-fn mean_threads<'a>(run: &'a Experiment, of: (&'a str, &'a str)) -> Threads<'a> {
+fn mean_threads<'a>(
+    run: &'a Experiment,
+    of: (&'a str, &'a str),
+    node: fn(&Point) -> &BTreeMap<String, ThreadsCpu>,
+) -> Threads<'a> {
     let mut threads = Threads::new();
-    for (name, cpu) in run.points_of(of).flat_map(|point| &point.leader_threads) {
+    for (name, cpu) in run.points_of(of).flat_map(node) {
         let sum = threads.entry(name).or_default();
         (sum.total_us, sum.busiest_us) = (sum.total_us + cpu.total_us, sum.busiest_us + cpu.busiest_us);
     }
@@ -81,6 +88,12 @@ fn mean_threads<'a>(run: &'a Experiment, of: (&'a str, &'a str)) -> Threads<'a> 
         (sum.total_us, sum.busiest_us) = (sum.total_us / rounds, sum.busiest_us / rounds);
     }
     threads
+}
+
+/// Returns the [ceiling] of the leader, or that of the follower if it is lower.
+fn with_follower(leader: (String, f64), follower: &Threads<'_>, cores: u32) -> (String, f64) {
+    let (limit, us) = ceiling(follower.values().map(|cpu| cpu.total_us).sum(), follower, cores);
+    if us > leader.1 { (format!("{limit} of a follower"), us) } else { leader }
 }
 
 /// Returns what limits a node with these cores, and the time between two operations at that limit.
@@ -94,4 +107,16 @@ fn ceiling(leader_us: f64, threads: &Threads<'_>, cores: u32) -> (String, f64) {
     });
     let all_cores = ("all cores".to_owned(), leader_us / f64::from(cores));
     limits.fold(all_cores, |longest, limit| if limit.1 > longest.1 { limit } else { longest })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_follower_sets_the_ceiling_if_it_is_busier_than_the_leader() {
+        let follower = Threads::from([("main", ThreadsCpu { total_us: 3.0, busiest_us: 3.0 })]);
+        let limits = [2.0, 4.0].map(|leader_us| with_follower(("main".to_owned(), leader_us), &follower, 8).0);
+        assert_eq!(limits, ["main of a follower", "main"]);
+    }
 }

@@ -6,6 +6,7 @@ use super::document::{Document, Text};
 use super::plots::Plots;
 use super::sentences::{loads, sentences};
 use super::{answer, calibration, leader, tables, words};
+use crate::analysis::BUILT_IN_ENGINES;
 use crate::estimate::POWER;
 use crate::figure::Figure;
 use crate::hosts::Machine;
@@ -91,7 +92,10 @@ impl<'a> Section<'a> {
             }
         }
         let target = if self.run.is_simulated() { "simulate" } else { "compare" };
-        document.command(&format!("make {target} PLAN={}", plan.path.display()));
+        let has_engines =
+            plan.subjects.iter().all(|it| it.program.is_some() || BUILT_IN_ENGINES.contains(&&*it.engine));
+        let profile = if self.run.is_simulated() && !has_engines { " PROFILE=release" } else { "" };
+        document.command(&format!("make {target} PLAN={}{profile}", plan.path.display()));
     }
 }
 

@@ -10,7 +10,8 @@ const LINE: f64 = 16.0;
 const CHARACTER: f64 = 6.6;
 /// The palette of Okabe and Ito, whose colours differ also for readers with colour blindness. Paul Tol's
 /// wine red replaces its yellow, which is too pale on white.
-const COLOURS: [&str; 8] = ["#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#000000", "#882255"];
+const COLOURS: [&str; 9] =
+    ["#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#000000", "#882255", "#999933"];
 /// The dots of the subjects, as paths from their centre: a circle, a diamond, a square and two triangles. Each has parts
 /// that the others do not cover.
 const SHAPES: [&str; 5] = [

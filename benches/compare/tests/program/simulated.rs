@@ -57,6 +57,28 @@ fn every_engine_promotes_a_learner_removes_a_member_and_switches() {
     }
 }
 
+/// A network card carries 100 values per second, and each value must reach at least two other nodes.
+const SLOW_CARDS: &str = "baseline_once = true\n\
+     defaults = { nodes = 5, node_rate_bytes_per_s = 1_000_000, value_bytes = 10_000, clients = 20, spread = true, keys = 20, \
+     warmup_ms = 1000, window_ms = 2000, leader_may_move = true }";
+
+#[test]
+fn slow_network_cards_limit_a_leader_but_mencius_uses_them_all() {
+    let workspace = Workspace::new(&format!("subjects = ['raft', 'mencius']\n{SLOW_CARDS}"));
+    said(workspace.simulate(1).output().unwrap(), true);
+    let [raft, mencius] =
+        ["raft", "mencius"].map(|it| figure(&workspace.experiment(), (it, "default"), "throughput_per_s"));
+    assert!((15.0..35.0).contains(&raft) && (3.0 * raft..135.0).contains(&mencius), "{raft}, {mencius}");
+}
+
+#[test]
+fn the_links_of_a_real_node_share_its_network_card() {
+    let workspace = Workspace::new(&format!("subjects = ['raft']\n{SLOW_CARDS}"));
+    said(workspace.compare().output().unwrap(), true);
+    let throughput = figure(&workspace.experiment(), ("raft", "default"), "throughput_per_s");
+    assert!(throughput > 0.0 && throughput <= 60.0, "{throughput}");
+}
+
 #[test]
 fn what_a_simulation_cannot_run_is_refused_with_the_remedy() {
     for (plan, remedy) in [

@@ -56,7 +56,7 @@ pub struct BenchArgs {
     /// Let the clients or watchers share this many connections [default: each has its own]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(super) connections: Option<u32>,
-    /// Spread http or etcd requests over all endpoints instead of sending them only to the leader
+    /// Spread the requests over all endpoints, or with the native protocol over all voters, instead of sending them only to the leader
     #[arg(long)]
     pub(super) spread: bool,
     /// Send all requests to the node at the first endpoint, even if another node leads
@@ -141,7 +141,6 @@ impl BenchArgs {
         let (is_native, is_etcd) = (self.protocol() == Protocol::Native, self.protocol() == Protocol::Etcd);
         let has_credentials = is_etcd && self.connection.credentials.read()?.is_some();
         let contradictions = [
-            (is_native && self.spread, "--spread needs --protocol http or etcd; otherwise choose a node with --pin"),
             (
                 (self.history.is_some() || self.check) && self.consistency() == Consistency::Stale,
                 "stale reads are not linearizable, so there is nothing to check; leave out --history and --check, or \
@@ -326,7 +325,6 @@ mod tests {
             ("--history h --consistency stale", "not linearizable"),
             ("--check --consistency stale", "not linearizable"),
             ("--duration 0", "seconds"),
-            ("--spread", "--protocol http"),
             ("--watchers 5", "--protocol etcd"),
             ("--protocol etcd --watchers 5 --rate 5", "--rate"),
             ("--protocol etcd --consistency lease", "--reads lease"),

@@ -107,9 +107,19 @@ impl Cluster {
         endpoints
     }
 
+    /// Returns the addresses of a native connection. A client chooses among its addresses at random, so with `--spread` it
+    /// gets only one, and learns the others from that node.
+    pub(super) fn native_addresses_of(&self, connection: usize, arguments: &BenchArgs) -> Vec<String> {
+        let (first, count) = if arguments.spread { (connection, 1) } else { (0, self.native_addresses.len()) };
+        self.native_addresses.iter().cycle().skip(first).take(count).cloned().collect()
+    }
+
     /// Returns the target of the load, for the report.
     pub(super) fn describe(&self, arguments: &BenchArgs) -> String {
         match &self.leader {
+            _ if arguments.spread && arguments.protocol() == Protocol::Native => {
+                format!("{} voters", arguments.connections().min(self.native_addresses.len()))
+            }
             _ if arguments.spread => "all endpoints".to_owned(),
             Some(leader) => format!("the leader, {leader}"),
             None if arguments.pin => format!("a follower, {}", self.endpoints[0]),

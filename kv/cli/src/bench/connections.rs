@@ -61,15 +61,15 @@ impl Connections {
     async fn open_native(arguments: &BenchArgs, cluster: &Cluster) -> Result<Connections, CliError> {
         let count = arguments.connections();
         let mut builder = Client::builder()
-            .endpoints(cluster.native_addresses.iter().cloned())
             .credentials(arguments.connection.credentials.read()?)
-            .follow_leader(!arguments.pin)
+            .follow_leader(!arguments.pin && !arguments.spread)
             .request_timeout(arguments.connection.timeout)
             .window(arguments.in_flight().div_ceil(count).max(KEY_WORKERS));
         if let Some(files) = arguments.connection.tls_files() {
             builder = builder.tls(files);
         }
-        let clients = stream::iter(0..count).map(|_| builder.clone().connect()).buffer_unordered(OPENING_MAX);
+        let connect = |number| builder.clone().endpoints(cluster.native_addresses_of(number, arguments)).connect();
+        let clients = stream::iter(0..count).map(connect).buffer_unordered(OPENING_MAX);
         let clients = clients.try_collect().await.map_err(|error| match error {
             ClientError::Tls(error) if arguments.connection.tls_dir.is_none() => CliError::Failed(format!(
                 "{error}; a cluster with its own certificates needs --tls-dir DIR, with ca.pem, client.pem and client.key"
