@@ -10,7 +10,7 @@
 //! Systems", HotOS 2021).
 //!
 //! **The [`window`] follows the delay** of the proposals, and keeps the queues within the cluster short. The [time of a
-//! sync](sync_time) is no queue, and neither is the wait for a new leader.
+//! sync](sync_time) is no queue, and a new leader reopens the window.
 //!
 //! **The queue is FIFO until a caller gives up, and then LIFO** (Maurer, "Fail at Scale", ACM Queue, 2015). A standing
 //! FIFO queue would serve only the callers that are about to leave. LIFO alone would serve each client by its rate of

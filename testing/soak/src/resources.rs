@@ -110,6 +110,7 @@ fn sorted_thirds(samples: &[Usage], value: fn(&Usage) -> u64) -> [Vec<u64>; 3] {
 }
 
 #[cfg(test)]
+#[allow(clippy::unwrap_used)]
 mod tests {
     use std::io::Read;
     use std::net::{TcpListener, TcpStream};

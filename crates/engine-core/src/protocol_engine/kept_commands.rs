@@ -13,7 +13,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use consensus_api::{
-    Ballot, Data, DuplicateFilter, Entry, Limits, LogIndex, MonoTime, Rejected, Rejection, RequestId, Serial, Timing,
+    Ballot, Data, DuplicateFilter, Entry, Limits, LogIndex, MonoTime, NodeId, Rejected, Rejection, RequestId, Serial,
+    Timing,
 };
 
 use crate::forwarding::Proposal;
@@ -244,15 +245,16 @@ impl KeptCommands {
     ///
     /// A rejection is definite only after a single attempt, since another attempt may succeed. Otherwise the command
     /// stays, and is sent again after the next query. It is given up if it is too large, which no repetition changes.
-    pub(super) fn on_rejected(&mut self, rejected: Vec<Rejected>) -> Vec<Rejected> {
+    pub(super) fn on_rejected(&mut self, from: NodeId, rejected: Vec<Rejected>) -> Vec<Rejected> {
         let mut reasons: BTreeMap<_, _> = rejected.into_iter().map(|it| (it.id, it.reason)).collect();
+        let is_from_leader = from == self.ballot.node;
         let (mut definite, mut refused) = (Vec::new(), Vec::new());
         self.remove_if(|number, command| match reasons.remove(&command.id) {
             Some(reason) if command.attempts == 1 => {
                 definite.push(Rejected { id: command.id, reason });
                 true
             }
-            Some(Rejection::Busy) if command.state != State::Appended => {
+            Some(Rejection::Busy) if is_from_leader && command.state != State::Appended => {
                 refused.push(number);
                 false
             }
@@ -272,6 +274,20 @@ mod tests {
         let serial = kept.next_serial(LogIndex::ZERO);
         kept.push(RequestId { sequence: serial.number, ..RequestId::default() }, Data::default(), serial, state);
         Ok(())
+    }
+
+    #[test]
+    fn a_command_that_the_current_leader_has_refused_precedes_new_commands() {
+        let (mut kept, id, ballot) = (KeptCommands::default(), RequestId::default(), Ballot::new(2, NodeId(2)));
+        assert_eq!(keep(&mut kept, State::Sent(MonoTime::default())), Ok(()));
+        kept.follow(ballot);
+        kept.mark_sent(State::Sent(MonoTime::default()));
+        for (from, next) in [(1, Ok(())), (2, Err(Rejection::Busy))] {
+            assert!(kept.on_rejected(NodeId(from), vec![Rejected { id, reason: Rejection::Busy }]).is_empty());
+            assert_eq!(keep(&mut kept, State::Unsent), next);
+        }
+        kept.on_report(ballot, vec![id], Vec::new());
+        assert_eq!(keep(&mut kept, State::Unsent), Ok(()));
     }
 
     #[test]

@@ -59,7 +59,9 @@ impl<P: Protocol> ProtocolEngine<P> {
         self.observe_time();
         match forwarded {
             Forwarded::Propose { ballot, proposals } => self.on_proposals(from, ballot, proposals),
-            Forwarded::RejectProposals { rejected } => self.effects.rejected.extend(self.kept.on_rejected(rejected)),
+            Forwarded::RejectProposals { rejected } => {
+                self.effects.rejected.extend(self.kept.on_rejected(from, rejected))
+            }
             Forwarded::Query { ballot, commands } => self.on_query(from, ballot, commands),
             Forwarded::Report { ballot, committed, missing } => self.kept.on_report(ballot, committed, missing),
             Forwarded::Admin { ballot, id, request } => {
