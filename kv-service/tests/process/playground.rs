@@ -112,6 +112,20 @@ async fn the_checker_reports_a_lost_write(browser: &Browser) {
     browser.wait_until("text('#result').startsWith('You have lost a write in Raft and Multi-Paxos.')").await;
 }
 
+async fn the_protocols_of_the_kit_serve_after_a_crash(browser: &Browser) {
+    open(browser, "start").await;
+    for title in ["Plain Multi-Paxos", "Mencius", "Fast Paxos", "PigPaxos"] {
+        press(browser, "Settings").await;
+        browser.click(&format!("//option[.='{title}']")).await;
+        browser.wait_until(&format!("all('#strip').some((strip) => strip.textContent.includes('{title}'))")).await;
+        browser.run(STATUS_AT_END).await;
+        press(browser, "Crash the leader").await;
+        assert_eq!(browser.run("return player.timeline.script.includes('crash leader')").await, true, "{title}");
+        assert_eq!(browser.run(STATUS_AT_END).await, json!(["serving", "serving"]), "{title}");
+        press(browser, "Start again").await;
+    }
+}
+
 /// One test for all checks, because Chromium takes seconds to start.
 async fn the_playground_is_current_and_works_on_a_phone_and_on_a_desktop() {
     let browser = Browser::start().await;
@@ -122,6 +136,7 @@ async fn the_playground_is_current_and_works_on_a_phone_and_on_a_desktop() {
     a_visitor_sees_which_engine_serves_first(&browser).await;
     a_run_survives_as_a_link_and_as_a_script(&browser).await;
     the_checker_reports_a_lost_write(&browser).await;
+    the_protocols_of_the_kit_serve_after_a_crash(&browser).await;
     assert_eq!(browser.errors().await, Vec::<Value>::new());
 }
 

@@ -1,10 +1,16 @@
 // Loads the simulator's WebAssembly, and calls the functions of src/exports.rs. No other file models a protocol.
 // `newBindings` is the code that wasm-bindgen generates; build.py adds it to the page.
 
+/** The alternative engine that the address names, as in `index.html?engine=mencius`. */
+const CHOSEN_ENGINE = new URLSearchParams(location.search).get("engine") ?? "";
+
 /** Returns the message of an error without its line, for a visitor who has not written the script. */
 const problemOf = (error) => error.message.replace(/^script:\d+: /, "");
 
-/** Returns `record` and `transcript`. Each takes a script, and returns a text or throws the simulator's error. */
+/**
+ * Returns the names of the `alternatives`, and the functions `record` and `transcript`. Each function takes a script,
+ * and returns a text or throws the simulator's error.
+ */
 async function loadEngines() {
   const packed = Uint8Array.from(atob(d3.select("#wasm").text()), (character) => character.charCodeAt(0));
   const unpacked = new Blob([packed]).stream().pipeThrough(new DecompressionStream("gzip"));
@@ -15,6 +21,7 @@ async function loadEngines() {
     const bindings = newBindings();
     bindings.initSync({ module });
     try {
+      bindings.choose(CHOSEN_ENGINE);
       return bindings[name](script);
     } catch (thrown) {
       if (typeof thrown === "string") throw new Error(thrown);
@@ -24,5 +31,5 @@ async function loadEngines() {
       throw new Error(problem, { cause: thrown });
     }
   };
-  return { record: call("record"), transcript: call("transcript") };
+  return { record: call("record"), transcript: call("transcript"), alternatives: call("alternatives")() };
 }

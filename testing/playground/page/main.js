@@ -90,7 +90,8 @@ function show(timeline, position) {
   const menus = { node: (id) => ask(nodeMenu(situationNow(), id)), link: (pair) => ask(linkMenu(pair)) };
   [views, notice] = [addClusters(timeline, menus), undefined];
   d3.selectAll(".node").nodes()[focused]?.focus({ preventScroll: true });
-  d3.select("#setup").text(setupOf(timeline.outline));
+  const caveat = engines.alternatives.includes(CHOSEN_ENGINE) ? " The captions describe the default engines." : "";
+  d3.select("#setup").text(`${setupOf(timeline.outline)}${caveat}`);
   document.title = `${timeline.outline.title} · Quorate's playground`;
   history.replaceState(null, "", linkTo(timeline.script));
   // A hidden log cannot scroll to its end, so the view comes first.
@@ -179,6 +180,13 @@ function onKey(event) {
   event.preventDefault();
 }
 
+/** Another choice of engines loads the page again, with the same script. */
+function connectEngineMenu() {
+  d3.select("#engines").on("change", ({ target: { value } }) => (location.search = value && `engine=${value}`))
+    .selectAll("option").data(["", ...engines.alternatives]).join("option").attr("value", (name) => name)
+    .property("selected", (name) => name === CHOSEN_ENGINE).text((name) => (name ? titleOf(name) : "the default engines"));
+}
+
 function connectControls() {
   const options = [{ name: "", title: "A script from a link" }, ...SCENARIOS];
   d3.select("#scenario").on("change", (event) => location.assign(`#${event.target.value}`))
@@ -209,5 +217,6 @@ d3.select("#diagram").property("hidden", true);
 new Promise((resolve) => addEventListener("DOMContentLoaded", resolve)).then(loadEngines).then((loaded) => {
   engines = loaded;
   connectControls();
+  connectEngineMenu();
   openAddress();
 }, (error) => showResult(["The engines cannot start.", `${error.message}. Use a current browser with WebAssembly.`]));

@@ -118,7 +118,7 @@ function describeFailover(tracks, outcomes) {
   const chance = slow.length > 1 ? " That timeout is random, so their order is chance." : "";
   return [
     `${first.title} serves first, after ${formatMs(first.us)}, because it needs no leader:`,
-    `a node that gets no response proposes the put itself. ${listOf(slow.map(({ title }) => title))} cannot commit `
+    `any node can propose a put itself. ${listOf(slow.map(({ title }) => title))} cannot commit `
       + `without a leader, and an election starts only after a long timeout.${chance}`,
   ];
 }

@@ -28,3 +28,15 @@ pub fn record(script: &str) -> Result<String, String> {
 pub fn transcript(script: &str) -> Result<String, String> {
     ENGINES.with_borrow(|engines| engines.transcript(script)).map_err(|error| error.to_string())
 }
+
+/// Calls [`Playground::alternatives`].
+#[wasm_bindgen]
+pub fn alternatives() -> Vec<String> {
+    ENGINES.with_borrow(Playground::alternatives)
+}
+
+/// Calls [`Playground::choose`].
+#[wasm_bindgen]
+pub fn choose(name: &str) {
+    ENGINES.with_borrow_mut(|engines| engines.choose(name));
+}
