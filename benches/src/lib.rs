@@ -1,9 +1,8 @@
-//! Shared parts of the benches: whole replicas, and the table of ratios.
+//! Shared parts of the benches: whole replicas, their load, and a pair of transports.
 
 #![allow(missing_docs, reason = "only the benches and the programs of this package use it")]
 
 pub mod puts;
-pub mod ratios;
 pub mod replicas;
 pub mod transport_pair;
 

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use consensus_api::{Data, EngineName, NodeId, SharedEntry, StateMachine, Store, StoreOwner};
 use criterion::measurement::WallTime;
 use criterion::{BenchmarkGroup, BenchmarkId, Criterion, Throughput};
+use engine_benches::entries::command;
 use kv_api::{
     Batch, Command, Compare, Expect, Operation, Relation, Replies, Reply, Request, SessionId, SessionTag, Target, Txn,
 };
@@ -18,8 +19,6 @@ use kv_machine::{KvMachine, read_applied, schema};
 use memory::MemoryTables;
 use storage_rocks::{MEMORY_BYTES_DEFAULT, RocksStore, StoreOptions};
 use tempfile::TempDir;
-
-use crate::entries::command;
 
 const KEYS: u64 = 10_000;
 const VALUE_BYTES: usize = 256;

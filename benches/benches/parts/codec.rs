@@ -1,11 +1,11 @@
-//! Measures encoding and decoding of entries, of the engines' replication messages, and of the client protocol's
-//! frames.
+//! Measures encoding and decoding of entries and of the client protocol's frames.
 
 use std::hint::black_box;
 
 use consensus_api::Data;
-use criterion::measurement::WallTime;
-use criterion::{BenchmarkGroup, BenchmarkId, Criterion, Throughput};
+use criterion::{BenchmarkId, Criterion, Throughput};
+use engine_benches::codec::{TOGETHER, VALUE_BYTES, both_ways};
+use engine_benches::entries::commands;
 use kv_api::{Command, Expect, Reply, SessionId, SessionTag};
 use kv_client::wire::{
     ClientRequest, ClientResponse, FrameReader, Request, Requests, Response, ServerMessage, append_frame,
@@ -13,27 +13,9 @@ use kv_client::wire::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::encodable::Encodable;
-use crate::entries::commands;
-use crate::subject::{Subject, engines};
-
-/// The number of entries or requests in one message.
-const TOGETHER: u64 = 64;
-const VALUE_BYTES: usize = 256;
-
-pub(crate) fn run(criterion: &mut Criterion, subjects: &[Subject]) {
+pub(crate) fn run(criterion: &mut Criterion) {
     entries(criterion);
-    messages(criterion, subjects);
     client_frames(criterion);
-}
-
-/// Measures encoding and both kinds of decoding. `id` turns the name of an operation into the name of its case.
-fn both_ways(group: &mut BenchmarkGroup<'_, WallTime>, value: &dyn Encodable, id: impl Fn(&str) -> BenchmarkId) {
-    let encoded = value.encoded();
-    group.throughput(Throughput::Bytes(encoded.len() as u64));
-    group.bench_function(id("encode"), |bencher| bencher.iter(|| black_box(value).encoded()));
-    group.bench_function(id("decode"), |bencher| bencher.iter(|| value.decode_copied(black_box(&encoded))));
-    group.bench_function(id("decode-shared"), |bencher| bencher.iter(|| value.decode_shared(black_box(&encoded))));
 }
 
 /// Measures a value in a frame of the client protocol, read from a stream.
@@ -68,18 +50,6 @@ fn entries(criterion: &mut Criterion) {
     ] {
         let mut group = criterion.benchmark_group(format!("codec/{name}"));
         both_ways(&mut group, &commands(1, count, value_bytes), |operation| BenchmarkId::from_parameter(operation));
-        group.finish();
-    }
-}
-
-/// Measures the message in which each engine sends entries to a follower, and the follower's reply.
-fn messages(criterion: &mut Criterion, subjects: &[Subject]) {
-    for (position, message) in ["append", "append-reply"].into_iter().enumerate() {
-        let mut group = criterion.benchmark_group(format!("codec/{message}"));
-        for (name, engine) in engines(subjects) {
-            let messages = (engine.append_and_reply)(TOGETHER, &[7; VALUE_BYTES]);
-            both_ways(&mut group, &*messages[position], |operation| BenchmarkId::new(name, operation));
-        }
         group.finish();
     }
 }

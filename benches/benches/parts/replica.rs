@@ -9,11 +9,10 @@ use benches::replicas::{Replicas, Settings};
 use consensus_api::{NodeId, ReadMode, ReplicatedLog};
 use criterion::measurement::WallTime;
 use criterion::{BenchmarkGroup, BenchmarkId, Criterion, Throughput};
+use engine_benches::Subject;
 use futures_util::future::join_all;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
-
-use crate::subject::{Subject, engines};
 
 const NODES: u64 = 3;
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -58,12 +57,18 @@ impl Setup {
 pub(crate) fn run(criterion: &mut Criterion, subjects: &[Subject]) {
     let mut group = criterion.benchmark_group("replica/puts-256-B");
     for in_flight in [1, 64, 512] {
-        engines(subjects).for_each(|(engine, _)| measure(&mut group, engine, in_flight, puts));
+        subjects
+            .iter()
+            .filter_map(Subject::engine_name)
+            .for_each(|engine| measure(&mut group, engine, in_flight, puts));
     }
     group.finish();
     let mut group = criterion.benchmark_group("replica/read-barriers");
     for in_flight in [1, 64] {
-        engines(subjects).for_each(|(engine, _)| measure(&mut group, engine, in_flight, reads));
+        subjects
+            .iter()
+            .filter_map(Subject::engine_name)
+            .for_each(|engine| measure(&mut group, engine, in_flight, reads));
     }
     group.finish();
 }

@@ -5,11 +5,10 @@ use std::time::{Duration, Instant};
 
 use consensus_api::{EngineName, LogId, LogIndex, LogStore, NodeId, SharedEntry, Store, StoreOwner, Write, WriteId};
 use criterion::{BenchmarkId, Criterion, Throughput};
+use engine_benches::entries::commands;
 use kv_machine::{read_applied, schema};
 use storage_rocks::{MEMORY_BYTES_DEFAULT, RocksStore, StoreOptions};
 use tempfile::TempDir;
-
-use crate::entries::commands;
 
 const VALUE_BYTES: usize = 256;
 /// The log is trimmed after this many entries, outside the measured time.

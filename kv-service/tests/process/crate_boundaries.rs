@@ -146,7 +146,8 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
         &["consensus-api", "engine-core", "engine-raft", "engine-multipaxos", "engine-quepaxa", "simulator"],
         &["rocksdb", "quinn"],
     ),
-    ("playground", &["simulator"], &["rocksdb", "quinn"]),
+    ("engine-benches", &["consensus-api", "engine-multipaxos", "engine-quepaxa", "replica"], &["rocksdb", "quinn"]),
+    ("playground", &["engine-kit", "kit-engines", "simulator"], &["rocksdb", "quinn"]),
     ("mutants", &[], &["tokio", "rocksdb", "quinn"]),
     (
         "simulator",

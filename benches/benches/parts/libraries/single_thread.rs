@@ -1,6 +1,6 @@
 //! Replicas of a library that is driven by hand: all in this thread, with messages delivered at once.
 
-use crate::replicas::{Failover, Replicas};
+use engine_benches::replicas::{Failover, Replicas};
 
 /// One replica.
 pub(crate) trait LibraryNode: Sized {

@@ -9,7 +9,8 @@ use crate::encodable::Encodable;
 use crate::replicas::{Failover, Replicas};
 
 /// An implementation of consensus that the benches measure.
-pub(crate) struct Subject {
+#[derive(Debug)]
+pub struct Subject {
     /// The name in the names of cases and in the table.
     pub(crate) name: String,
     /// Calls [`Replicas::elected`].
@@ -21,7 +22,7 @@ pub(crate) struct Subject {
 }
 
 /// What the bench `election` needs.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Elections {
     /// Calls [`Failover::with_open_tail`].
     pub(crate) with_open_tail: fn(u64, &[u8]) -> Box<dyn Failover>,
@@ -30,7 +31,7 @@ pub(crate) struct Elections {
 }
 
 /// What the benches `recovery` and `codec` need.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct EngineFunctions {
     /// Calls [`Engine::recover`], and returns the engine so that it is dropped outside the measured time.
     pub(crate) recover: fn(EngineConfig, Recovered) -> Box<dyn Any>,
@@ -44,14 +45,8 @@ pub(crate) struct EngineFunctions {
 pub(crate) type AppendAndReply = [Box<dyn Encodable>; 2];
 
 impl Subject {
-    /// Returns an engine that runs in every bench, and adds it to the service's engines for the bench `replica`.
-    pub(crate) fn engine<E: Engine>() -> Subject {
-        kv_service::engines::add::<E>();
-        Subject::built_in::<E>()
-    }
-
-    /// Like [`engine`](Self::engine), for an engine that `kv-service` already has.
-    pub(crate) fn built_in<E: Engine>() -> Subject {
+    /// Returns an engine that runs in every bench.
+    pub fn engine<E: Engine>() -> Subject {
         let engine = EngineFunctions {
             recover: |config, recovered| Box::new(E::recover(config, recovered, MonoTime::from_micros(1)).unwrap()),
             append_and_reply: |count, data| {
@@ -64,13 +59,18 @@ impl Subject {
         Subject { engine: Some(engine), ..subject }
     }
 
+    /// Returns the name, unless the subject is a library.
+    pub fn engine_name(&self) -> Option<&str> {
+        self.engine.map(|_| self.name.as_str())
+    }
+
     /// Returns a library that is driven through its own interface. It runs in the bench `engine`.
-    pub(crate) fn library<R: Replicas + 'static>(name: &str) -> Subject {
+    pub fn library<R: Replicas + 'static>(name: &str) -> Subject {
         Subject { name: name.to_owned(), elected: |voters| Box::new(R::elected(voters)), elections: None, engine: None }
     }
 
     /// Adds a library to the bench `election`.
-    pub(crate) fn with_elections<F: Failover + 'static>(self) -> Subject {
+    pub fn with_elections<F: Failover + 'static>(self) -> Subject {
         let elections = Elections {
             with_open_tail: |entries, data| Box::new(F::with_open_tail(entries, data)),
             open_entries_max: u64::MAX,
@@ -79,13 +79,12 @@ impl Subject {
     }
 
     /// Skips the cases of the bench `election` that have more open entries.
-    pub(crate) fn with_open_entries_max(self, open_entries_max: u64) -> Subject {
+    pub fn with_open_entries_max(self, open_entries_max: u64) -> Subject {
         Subject { elections: self.elections.map(|elections| Elections { open_entries_max, ..elections }), ..self }
     }
 
-    /// Skips the bench `election`, for an engine whose leader never changes.
-    #[allow(dead_code, reason = "every engine in the list elects leaders, but an added engine may not")]
-    pub(crate) fn without_elections(self) -> Subject {
+    /// Skips the bench `election`, for an engine that cannot replace its leader without a timeout.
+    pub fn without_elections(self) -> Subject {
         Subject { elections: None, ..self }
     }
 }

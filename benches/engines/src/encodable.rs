@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// A value for the bench `codec`.
-pub(crate) trait Encodable {
+pub trait Encodable {
     /// Encodes this value.
     fn encoded(&self) -> Bytes;
 

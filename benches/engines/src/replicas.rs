@@ -10,7 +10,7 @@
 //! delivered. No log is trimmed. A leader gets a tick only if its followers need one to learn of a commit.
 
 /// Replicas without I/O.
-pub(crate) trait Replicas {
+pub trait Replicas {
     /// Creates this many replicas. The first replica leads.
     fn elected(voters: u64) -> Self
     where
@@ -25,7 +25,7 @@ pub(crate) trait Replicas {
 
 /// Three replicas that have lost their leader, the first replica. It left an open tail: entries that the other replicas
 /// have accepted and that are not known to be committed.
-pub(crate) trait Failover: Replicas {
+pub trait Failover: Replicas {
     /// Leaves `entries` copies of `data` open.
     fn with_open_tail(entries: u64, data: &[u8]) -> Self
     where

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use consensus_api::{Ballot, Data, Entry, LogIndex, LogTime, NodeId, Payload, RequestId, SharedEntry};
 
 /// Returns an entry with this command, under the third ballot.
-pub(crate) fn command(index: u64, data: Bytes) -> SharedEntry {
+pub fn command(index: u64, data: Bytes) -> SharedEntry {
     Arc::new(Entry {
         index: LogIndex(index),
         ballot: Ballot::new(3, NodeId(1)),
@@ -16,6 +16,6 @@ pub(crate) fn command(index: u64, data: Bytes) -> SharedEntry {
 }
 
 /// Returns `count` entries from this index on, with `value_bytes` bytes per command.
-pub(crate) fn commands(first: u64, count: u64, value_bytes: usize) -> Vec<SharedEntry> {
+pub fn commands(first: u64, count: u64, value_bytes: usize) -> Vec<SharedEntry> {
     (first..first + count).map(|index| command(index, vec![7; value_bytes].into())).collect()
 }

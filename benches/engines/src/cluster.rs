@@ -184,9 +184,9 @@ impl<E: Engine> Cluster<E> {
             nodes: nodes.collect(),
             in_flight: VecDeque::new(),
             now: START,
-            // With clients at another node, all nodes learn of a commit at once. A hedging engine takes only the
-            // commands of its own clients.
-            origin: if hedges::<E>() { FIRST } else { SECOND },
+            // With clients at another node, all nodes learn of a commit at once. An engine in which any node proposes takes
+            // only the commands of its own clients.
+            origin: if E::ENGINES.first().appends_at_any_node { FIRST } else { SECOND },
             sequence: 0,
             isolated: None,
             rejected: 0,
