@@ -78,7 +78,7 @@ LIBRARY = quorate $(filter quorate-%,$(PURE)) quorate-metrics quorate-storage-ro
 
 define HELP
 Start here:
-  make demo          run three nodes in memory, after a short build
+  make demo          run three nodes in memory, after a short build [ENGINE=raft|mencius|...]
   make cluster       run three nodes on disk [ENGINE=raft|paxos|quepaxa] [NODES=3]
   make test          test every feature with every engine
   make lint          check the format, clippy, rustdoc, licences, links and workflows
@@ -132,9 +132,11 @@ help:
 deps:
 	@scripts/install-deps
 
+# The engines for experiments are in a program of their own.
+demo: PROGRAM = $(if $(filter raft paxos quepaxa,$(ENGINE)),kv-service,kv-engines)
 demo:
-	$(BUILD_DEMO) --bin kv-service
-	target/demo/kv-service cluster --engine $(ENGINE) --nodes $(NODES) --store memory --relay --output target/demo.log
+	$(BUILD_DEMO) --package $(PROGRAM) --bin $(PROGRAM)
+	target/demo/$(PROGRAM) cluster --engine $(ENGINE) --nodes $(NODES) --store memory --relay --output target/demo.log
 
 diagram:
 	$(BUILD_DEMO) --bin simulator
