@@ -35,6 +35,10 @@ const EXPERIMENTS: &str = "Experiments";
 #[serde(deny_unknown_fields, default)]
 #[command(next_help_heading = "Node")]
 pub(crate) struct Settings {
+    /// Whether a simulator hosts the node. DNS does not know the names of its peers then.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub(crate) is_hosted: bool,
     /// The consensus engine. Not needed with --join. 'engine switch' changes it in a running cluster
     #[arg(long, env = "QUORATE_ENGINE", value_name = "ENGINE")]
     pub(crate) engine: Option<String>,

@@ -54,7 +54,7 @@ impl Addresses {
         let addresses =
             Addresses { listen, http, advertise, advertise_http, etcd, advertise_etcd, http_names, peers, join: None };
         addresses.check_listeners(settings.tls_dir.is_some() || settings.insecure == Some(true))?;
-        addresses.check_peers(node, own)?;
+        addresses.check_peers(node, own, lookup_deadline(settings))?;
         Ok(Addresses { join: addresses.join(settings)?, ..addresses })
     }
 
@@ -86,8 +86,7 @@ impl Addresses {
     }
 
     /// Checks the peers. The same list may be given to every node; `own` is this node's entry in it.
-    fn check_peers(&self, me: NodeId, own: Option<String>) -> Result<(), ServiceError> {
-        let deadline = Instant::now() + LOOKUPS_TIME_MAX;
+    fn check_peers(&self, me: NodeId, own: Option<String>, deadline: Option<Instant>) -> Result<(), ServiceError> {
         let is_here = |address: &str| match self.advertise.as_deref() == Some(address) {
             true => Some(true),
             false => is_at(address, self.listen, deadline),
@@ -120,7 +119,7 @@ impl Addresses {
         let http = self.http;
         let own =
             self.advertise_http.clone().unwrap_or_else(|| default_http(http, self.listen, self.advertise.as_deref()));
-        let (mut endpoints, deadline) = (Vec::new(), Instant::now() + LOOKUPS_TIME_MAX);
+        let (mut endpoints, deadline) = (Vec::new(), lookup_deadline(settings));
         for text in given {
             let (scheme, address) = parse_member(text, settings)?;
             if address != own && is_at(address, http, deadline) != Some(true) {
@@ -270,13 +269,18 @@ fn parse_member<'a>(text: &'a str, settings: &Settings) -> Result<(&'static str,
     }
 }
 
+/// Returns until when a check waits for DNS, or `None` if it must not ask DNS.
+fn lookup_deadline(settings: &Settings) -> Option<Instant> {
+    (!settings.is_hosted).then(|| Instant::now() + LOOKUPS_TIME_MAX)
+}
+
 /// Returns whether `named`, an IP address or a name that resolves now, refers to `address`. Returns `None` if DNS has
 /// not responded by the deadline.
-fn is_at(named: &str, address: SocketAddr, deadline: Instant) -> Option<bool> {
+fn is_at(named: &str, address: SocketAddr, deadline: Option<Instant>) -> Option<bool> {
     if let Ok(literal) = named.parse::<SocketAddr>() {
         return Some(literal == address);
     }
-    let (named, (sender, outcome)) = (named.to_owned(), mpsc::channel());
+    let (deadline, named, (sender, outcome)) = (deadline?, named.to_owned(), mpsc::channel());
     let look_up =
         move || sender.send(named.to_socket_addrs().is_ok_and(|mut found| found.any(|found| found == address)));
     std::thread::Builder::new().name("lookup".to_owned()).spawn(look_up).ok()?;

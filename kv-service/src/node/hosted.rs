@@ -61,7 +61,7 @@ impl HostedNode {
         // A build without RocksDB can simulate a disk too.
         settings.store.take_if(|store| store.eq_ignore_ascii_case("disk"));
         let has_disk = settings.store.is_none();
-        let config = NodeConfig::check(settings)?;
+        let config = NodeConfig::check(Settings { is_hosted: true, ..settings })?;
         let engine = config.engine.ok_or_else(engines::none_chosen)?;
         engine_options::parse(engine, &config.engine_options)?;
         let NodeConfig { sync, log_delay, replication_streams, .. } = config;
