@@ -119,7 +119,11 @@ impl<E: Engine> Failover for Cluster<E> {
         let last = cluster.node(FIRST).core.engine().status().last_index;
         for node in &cluster.nodes {
             let status = node.core.engine().status();
-            assert_eq!((status.last_index, node.applied_bytes), (last, 0), "accepted everywhere, and not committed");
+            assert_eq!(
+                (status.last_index, node.applied_bytes),
+                (last, 0),
+                "{name} leaves no open tail; list it with `without_elections`"
+            );
         }
         cluster
     }
