@@ -114,7 +114,7 @@ async fn the_checker_reports_a_lost_write(browser: &Browser) {
 
 async fn the_protocols_of_the_kit_serve_after_a_crash(browser: &Browser) {
     open(browser, "start").await;
-    for title in ["Plain Multi-Paxos", "Mencius", "Fast Paxos", "PigPaxos"] {
+    for title in ["Plain Paxos", "Mencius", "Fast Paxos", "PigPaxos"] {
         press(browser, "Settings").await;
         browser.click(&format!("//option[.='{title}']")).await;
         browser.wait_until(&format!("all('#strip').some((strip) => strip.textContent.includes('{title}'))")).await;

@@ -9,7 +9,7 @@ const ENGINE_TITLES = new Map([
   ["raft", "Raft"],
   ["paxos", "Multi-Paxos"],
   ["quepaxa", "QuePaxa"],
-  ["plain", "Plain Multi-Paxos"],
+  ["plain", "Plain Paxos"],
   ["mencius", "Mencius"],
   ["fast", "Fast Paxos"],
   ["pigpaxos", "PigPaxos"],
