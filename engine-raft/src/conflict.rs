@@ -29,6 +29,7 @@ impl Progress {
         if !is_gap_in_flight {
             self.back_off(conflict, log);
         } else if conflict.prev > self.match_index {
+            self.in_flight.responded(conflict.prev);
             self.in_flight.ask_soon();
         }
     }
@@ -39,6 +40,7 @@ impl Progress {
         if self.phase != Phase::Replicate {
             return self.back_off(conflict, log);
         }
+        self.in_flight.responded(conflict.prev);
         for (first, last) in ranges {
             self.lost.extend(self.in_flight.take_lost(*first, *last));
         }
@@ -51,7 +53,8 @@ impl Progress {
             // Any other reply belongs to a message that was sent before the last conflict.
             Phase::Probe => {
                 let probed = self.in_flight.first().map(LogIndex::previous);
-                Some(conflict.prev) == probed || conflict.prev == self.next_index.previous()
+                let is_queried = conflict.prev == self.next_index.previous() && !self.in_flight.is_newer_than_queries();
+                Some(conflict.prev) == probed || is_queried
             }
             Phase::Optimistic | Phase::Replicate | Phase::Snapshot { .. } => true,
         };

@@ -76,8 +76,7 @@ impl RaftProtocol {
     }
 
     /// Returns a committed index at which the leader has another entry. Every leader has all committed entries (paper
-    /// /// Returns where the logs differ, if this node's log lacks `prev`. Up to the commit index they cannot differ: every
-    /// leader has all committed entries (paper §5.4.3, Leader Completeness).5.4.3, Leader Completeness), unless one of its voters has lost durable state.
+    /// §5.4.3, Leader Completeness), unless one of its voters has lost durable state.
     fn contradiction(&self, append: &Append) -> Option<LogIndex> {
         let entries = append.entries.iter().map(|entry| (entry.index, entry.ballot));
         std::iter::once((append.prev.index, append.prev.ballot))

@@ -5,19 +5,22 @@
 //! the peer what has arrived:
 //!
 //! ```text
-//!   leader ──7──8──9── 4 heartbeat intervals ──▶ what has arrived up to 9? ── 8 intervals ──▶ …
+//!   leader ──7──8──9── 4 heartbeat intervals ──▶ what has arrived up to 9? ── 4 intervals ──▶ …
 //!   peer                                         at once: 8 is missing; or, once its disk has them: all have
 //! ```
 //!
 //! The query follows the entries on the same lane, so any entry that is missing when it arrives is lost. Only those
 //! entries are sent again. With several streams per lane the query may overtake entries, which are then sent twice.
+//!
+//! On a slow link several queries are in transit, and their replies all report the same loss. So entries that were sent
+//! again can count as lost only after the peer has responded to the entries that were ahead of them on the link.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use consensus_api::{Limits, LogIndex, MonoTime};
 
-/// The wait before the first query, in heartbeat intervals. It doubles with each query, up to sixteen intervals.
+/// The wait before the first query, in heartbeat intervals. [`AskTimer::take_due`] doubles it, up to sixteen intervals.
 const ASK_INTERVALS: u32 = 4;
 const DOUBLINGS_MAX: u32 = 2;
 
@@ -67,6 +70,11 @@ pub struct InFlight {
     // Restarts when the oldest message is acknowledged.
     ask_timer: AskTimer,
     asked_at: MonoTime,
+    // The highest index that was sent, and the highest index that a response has referred to.
+    sent_through: LogIndex,
+    responded_through: LogIndex,
+    // No message is queued behind a higher index.
+    queued_behind_max: LogIndex,
 }
 
 /// A message with the entries `first..=last`. It is empty if `last` is the index before `first`.
@@ -76,6 +84,8 @@ struct SentMessage {
     last: LogIndex,
     bytes: usize,
     sent_at: MonoTime,
+    // For a retransmission, the highest index that was sent before it, until a response refers to that index.
+    queued_behind: Option<LogIndex>,
 }
 
 impl SentMessage {
@@ -115,13 +125,32 @@ impl InFlight {
         if self.messages.is_empty() {
             self.ask_timer = AskTimer::new(now);
         }
-        self.messages.push_back(SentMessage { first, last, bytes, sent_at: now });
+        let queued_behind = Some(self.sent_through).filter(|index| *index > last.max(self.responded_through));
+        self.messages.push_back(SentMessage { first, last, bytes, sent_at: now, queued_behind });
+        self.sent_through = self.sent_through.max(last);
+        self.queued_behind_max = queued_behind.unwrap_or(self.queued_behind_max);
         self.bytes += bytes;
+    }
+
+    /// Records that a response refers to this index, so that the entries up to it have left the link.
+    pub fn responded(&mut self, index: LogIndex) {
+        let is_any_queued = self.responded_through < self.queued_behind_max;
+        self.responded_through = self.responded_through.max(index);
+        if !is_any_queued {
+            return;
+        }
+        for message in &mut self.messages {
+            if message.queued_behind.take_if(|ahead| *ahead <= index).is_some() {
+                // The replies to the earlier queries may still follow.
+                message.sent_at = message.sent_at.max(self.asked_at);
+            }
+        }
     }
 
     /// Records that the peer has acknowledged the entries `first..=last`. If that covers a later message but not the
     /// oldest, the oldest message is probably lost, and a query becomes due.
     pub fn acknowledged(&mut self, first: LogIndex, last: LogIndex, now: MonoTime) {
+        self.responded(last);
         let (Some(oldest), count) = (self.messages.front().copied(), self.messages.len()) else { return };
         self.remove(|message| message.remove(first, last));
         if self.messages.front() != Some(&oldest) {
@@ -132,12 +161,20 @@ impl InFlight {
     }
 
     /// Returns whether to ask the peer now what has arrived. If so, the query counts as sent.
+    ///
+    /// Call this only for a peer that responds to heartbeats. Such a peer needs no back-off, because a query is as
+    /// small as a heartbeat. With a back-off, a few lost queries would stop a bare quorum for seconds.
     pub fn should_ask(&mut self, now: MonoTime, heartbeat_interval: Duration) -> bool {
-        let should_ask = !self.messages.is_empty() && self.ask_timer.take_due(now, heartbeat_interval);
+        let should_ask = !self.messages.is_empty() && self.ask_timer.is_due(now, heartbeat_interval);
         if should_ask {
-            self.asked_at = now;
+            (self.ask_timer, self.asked_at) = (AskTimer::new(now), now);
         }
         should_ask
+    }
+
+    /// Returns whether the oldest message was sent after the last query, so that no reply to a query concerns it.
+    pub fn is_newer_than_queries(&self) -> bool {
+        self.messages.front().is_some_and(|message| message.sent_at >= self.asked_at)
     }
 
     /// Makes a query due with the next heartbeat. Call this when a silent peer responds again, since its connection may
@@ -149,10 +186,11 @@ impl InFlight {
     /// Handles the peer's report that it lacks the entries `first..=last`. Removes and returns the lost ranges. Entries
     /// that were sent after the query do not count as lost.
     pub fn take_lost(&mut self, first: LogIndex, last: LogIndex) -> Vec<(LogIndex, LogIndex)> {
+        self.responded(last);
         let (asked_at, mut lost) = (self.asked_at, Vec::<(LogIndex, LogIndex)>::new());
         self.remove(|message| {
             let (from, to) = (message.first.max(first), message.last.min(last));
-            if message.sent_at >= asked_at || from > to {
+            if message.sent_at >= asked_at || message.queued_behind.is_some() || from > to {
                 return true;
             }
             match lost.last_mut() {
@@ -177,6 +215,7 @@ impl InFlight {
     pub fn clear(&mut self) {
         self.messages.clear();
         self.bytes = 0;
+        [self.sent_through, self.responded_through, self.queued_behind_max] = [LogIndex::ZERO; 3];
     }
 }
 
@@ -219,9 +258,16 @@ mod tests {
 
     #[test]
     fn the_time_between_questions_doubles_up_to_a_bound() {
-        let mut flight = in_flight(&[(1, 1)]);
-        let asked: Vec<u64> = (1..=700).filter(|micros| flight.should_ask(at(*micros), INTERVAL)).collect();
+        let mut timer = AskTimer::new(at(1));
+        let asked: Vec<u64> = (1..=700).filter(|micros| timer.take_due(at(*micros), INTERVAL)).collect();
         assert_eq!(asked, [41, 121, 281, 441, 601]);
+    }
+
+    #[test]
+    fn a_peer_that_responds_to_heartbeats_is_asked_at_a_steady_rate() {
+        let mut flight = in_flight(&[(1, 1)]);
+        let asked: Vec<u64> = (1..=200).filter(|micros| flight.should_ask(at(*micros), INTERVAL)).collect();
+        assert_eq!(asked, [41, 81, 121, 161]);
         assert!(!InFlight::default().should_ask(at(1_000), INTERVAL), "nothing is in flight");
     }
 
@@ -247,6 +293,20 @@ mod tests {
         assert_eq!(flight.first(), Some(LogIndex(1)));
         flight.acknowledged(LogIndex(1), LogIndex(2), at(60));
         assert_eq!((flight.first(), flight.bytes), (Some(LogIndex(16)), 10));
+    }
+
+    #[test]
+    fn replies_to_earlier_queries_do_not_repeat_a_retransmission() {
+        let (mut flight, first) = (in_flight(&[(1, 1), (2, 2), (3, 3)]), LogIndex(1));
+        assert!(flight.should_ask(at(50), INTERVAL));
+        assert_eq!(flight.take_lost(first, first), [(first, first)]);
+        flight.sent(first, first, 10, at(51));
+        assert!(flight.should_ask(at(100), INTERVAL));
+        assert_eq!(flight.take_lost(first, first), [], "entry 3 is still ahead of the retransmission");
+        flight.acknowledged(LogIndex(2), LogIndex(3), at(101));
+        assert_eq!(flight.take_lost(first, first), [], "an earlier query may have followed entry 3");
+        assert!(flight.should_ask(at(150), INTERVAL));
+        assert_eq!(flight.take_lost(first, first), [(first, first)]);
     }
 
     #[test]
