@@ -251,9 +251,8 @@ impl QuePaxaProtocol {
         let mut list = std::mem::take(&mut self.commands.list);
         for (number, command) in (self.commands.first_number..).zip(&mut list) {
             if let Some(command) = command.as_mut().filter(|command| matches!(command.state, CommandState::Sent(_))) {
-                let slot = slots.get(&number).copied();
+                let slot = slots.get(&number).copied().inspect(|slot| self.proposer.drive_through(*slot));
                 let slot = slot.unwrap_or_else(|| self.propose_in_free_slot(command.value.clone()));
-                self.proposer.drive_through(slot);
                 command.state = CommandState::Hedged(slot);
                 self.commands.last_hedged = self.commands.last_hedged.max(slot);
             }
@@ -266,6 +265,9 @@ impl QuePaxaProtocol {
         let mut latency = None;
         for OwnDecision { number, is_leaders } in std::mem::take(&mut self.log.own_decisions) {
             let Some(command) = self.commands.remove(number) else { continue };
+            if let CommandState::Hedged(slot) = command.state {
+                self.proposer.release(slot, &command.value);
+            }
             if is_leaders {
                 latency = latency.max(Some(self.now.since(command.appended_at)));
             }

@@ -3,7 +3,7 @@
 //! ```text
 //!   decided      driven: one SlotProposer each        waiting for the window
 //!   ────────┬───────────────────────────────────┬───────────────────────────┬──▶
-//!    decided through                           next                      through
+//!    decided through                           next                    last wanted
 //! ```
 //!
 //! A node that needs a slot to be decided drives every slot up to it. In a slot with a register it continues from that
@@ -82,9 +82,22 @@ impl DrivenSlot {
 }
 
 impl Proposer {
-    /// Returns the last slot that this node wants to be decided.
+    /// Returns the last slot that this node drives even if it [releases](Self::release) its reserved slots.
     pub(crate) fn through(&self) -> LogIndex {
         self.through
+    }
+
+    /// Returns the last slot that this node wants to be decided.
+    fn last_wanted(&self) -> LogIndex {
+        self.reserved.last_key_value().map_or(self.through, |(slot, _)| self.through.max(*slot))
+    }
+
+    /// Releases a slot that is reserved for this command and has not started, because another slot has decided the
+    /// command. A backlog of such copies would keep the log busy for seconds, with timestamps that do not advance.
+    pub(crate) fn release(&mut self, slot: LogIndex, command: &Value) {
+        if self.reserved.get(&slot).is_some_and(|value| value.payload.request_id() == command.payload.request_id()) {
+            self.reserved.remove(&slot);
+        }
     }
 
     /// Drives all slots up to `slot`.
@@ -157,9 +170,8 @@ impl Proposer {
 impl QuePaxaProtocol {
     /// Reserves the lowest unused slot for a value, and drives the log up to there. Another value may be decided.
     pub(crate) fn propose_in_free_slot(&mut self, value: Value) -> LogIndex {
-        let slot = self.log.last_index().max(self.proposer.through).next();
+        let slot = self.log.last_index().max(self.proposer.last_wanted()).next();
         self.proposer.reserved.insert(slot, value.stamped(self.log_time));
-        self.proposer.through = slot;
         slot
     }
 
@@ -183,7 +195,7 @@ impl QuePaxaProtocol {
 
     fn start_slots(&mut self) {
         let decided_through = self.log.decided_through();
-        let last = self.proposer.through.min(LogIndex(decided_through.0 + DRIVEN_SLOTS_MAX));
+        let last = self.proposer.last_wanted().min(LogIndex(decided_through.0 + DRIVEN_SLOTS_MAX));
         self.proposer.next = self.proposer.next.max(decided_through.next());
         if self.proposer.next > last || !self.is_member() {
             return;
@@ -192,6 +204,7 @@ impl QuePaxaProtocol {
         while self.proposer.next <= last && (bytes == 0 || bytes < bytes_max) {
             let slot = self.proposer.next;
             self.proposer.next = slot.next();
+            self.proposer.drive_through(slot);
             if let Some(value) = self.learner.value_at(slot) {
                 bytes += value.size_bytes();
             } else {

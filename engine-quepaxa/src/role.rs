@@ -62,13 +62,19 @@ impl QuePaxaProtocol {
         (self.now < self.leader_expires_at && leader != NodeId::NONE && leader != self.config.node).then_some(leader)
     }
 
-    /// Returns the leader, or else a peer that responds and has a leader. Hedging alone would
-    /// not help a node without a link to the leader: a busy leader has always used the slot that looks free.
+    /// Returns the leader if it responds, or else a peer that responds and has a leader. Hedging alone would not help a
+    /// node without a link to the leader: a busy leader has always used the slot that looks free. That the leader is
+    /// heard proves nothing about the opposite direction, so a leader that does not respond is the last choice.
     pub(crate) fn route_to_leader(&self) -> Option<NodeId> {
         let timeout = self.config.timing.election_timeout;
         let has_leader = |(node, peer): &(&NodeId, &Peer)| peer.state.has_leader && self.has_responded(**node, timeout);
-        let relay = || self.peers.iter().find(has_leader).map(|(node, _)| *node);
-        self.followed().or_else(relay)
+        // The peers take turns, because a peer may have the same fault.
+        let relay = || {
+            let mut relays = self.peers.iter().filter(has_leader).map(|(node, _)| *node);
+            let turn = u128::from(self.now.micros) / timeout.as_micros();
+            relays.nth(turn.checked_rem(relays.clone().count() as u128)? as usize)
+        };
+        self.followed().filter(|leader| self.has_responded(*leader, timeout)).or_else(relay).or(self.followed())
     }
 
     /// Returns whether a request at this node has a prospect of success.
