@@ -24,7 +24,7 @@
 //!
 //! The limit counts from the highest *committed* timestamp, because Multi-Paxos can choose an entry although the
 //! uncommitted entries before it are lost, including their renewals. So the log time is slower than real time while a commit
-//! takes more than two intervals. The timestamp of a removed entry does not count.
+//! takes more than two intervals, including its wait for a slot. The timestamp of a removed entry does not count.
 //!
 //! **The log time advances by at most four times the time during which a leader accepts writes.** Outages may follow
 //! each other so closely that no client is heard in between: leaders crash right after their election, or a leader

@@ -362,6 +362,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         }
         let abandoned = self.forward_queue.abandon(leader);
         self.effects.rejected.extend(abandoned);
+        self.reads.end_delegation(self.config.limits.reads_max);
         if let Some((id, _)) = self.deferred.admin.take() {
             self.reject_if_failed(id, Err(Rejection::NotLeader { leader }));
         }

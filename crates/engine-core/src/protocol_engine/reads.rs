@@ -112,6 +112,14 @@ impl ReadBatches {
         self.ids.iter().copied().filter(|id| id.origin == me).collect()
     }
 
+    /// Lets further batches start, because the leader that was asked for their reads is lost. A node that lags would
+    /// otherwise catch up for the overdue batch, and then once more for the writes of that whole time.
+    pub(super) fn end_delegation(&mut self, reads_max: usize) {
+        if self.started.len() <= reads_max {
+            self.delegated_at = None;
+        }
+    }
+
     /// Removes the reads for which the leader has found an index first, and returns them.
     pub(super) fn complete_delegated(&mut self, ready: &[ReadReady]) -> Vec<ReadReady> {
         let completed: Vec<ReadReady> = ready.iter().copied().filter(|read| self.remove(read.id)).collect();

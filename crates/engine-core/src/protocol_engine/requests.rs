@@ -113,7 +113,7 @@ impl<P: Protocol> ProtocolEngine<P> {
     /// At the leader, appends a follower's command behind the earlier commands, or [defers](super::deferred) it.
     fn accept_proposal(&mut self, proposal: Proposal) -> Result<(), Rejection> {
         if proposal.is_repeated {
-            self.deferred.push(proposal, &self.config.limits)?;
+            self.defer(proposal)?;
             // The command stays deferred if the protocol refuses it.
             return self.append_earlier_commands().or(Ok(()));
         }
@@ -153,10 +153,10 @@ impl<P: Protocol> ProtocolEngine<P> {
         Ok(())
     }
 
-    /// Appends an entry with the current log time.
+    /// Appends an entry with the current log time, or with that of the oldest [deferred](super::deferred) command.
     pub(super) fn append(&mut self, payload: Payload) -> Result<(), Rejection> {
         self.check_not_transferring()?;
-        self.protocol.append(payload, self.ticker.stamp(self.now))?;
+        self.protocol.append(payload, self.deferred.next_stamp(self.ticker.stamp(self.now)))?;
         self.ticker.restart(self.now);
         Ok(())
     }

@@ -111,10 +111,50 @@ fn a_false_crash_hint_starts_no_storm_of_heartbeats() {
 }
 
 #[test]
-fn new_commands_do_not_starve_a_command_that_was_sent_to_two_leaders() {
-    for case in [102_131, 102_946].map(Case::of_seed) {
+fn copies_of_decided_commands_do_not_stop_the_log_time() {
+    check_quepaxa_seeds(&[401_255]);
+}
+
+#[test]
+fn a_node_that_only_hears_the_leader_writes_through_a_peer() {
+    check_quepaxa_seeds(&[403_515]);
+}
+
+fn check_raft_and_paxos_seeds(seeds: &[u64]) {
+    for case in seeds.iter().copied().map(Case::of_seed) {
         run_case::<Raft>(&case).and(run_case::<MultiPaxos>(&case)).unwrap_or_else(|failure| panic!("{failure}"));
     }
+}
+
+#[test]
+fn new_commands_do_not_starve_a_command_that_was_sent_to_two_leaders() {
+    check_raft_and_paxos_seeds(&[102_131, 102_946]);
+}
+
+/// With 15 % loss, several queries for the same lost entries are lost in a row.
+#[test]
+fn lost_queries_do_not_stop_a_bare_quorum() {
+    check_raft_and_paxos_seeds(&[200_281]);
+}
+
+#[test]
+fn lost_entries_cross_a_slow_link_only_once_more() {
+    check_raft_and_paxos_seeds(&[401_576, 403_940]);
+}
+
+#[test]
+fn replies_to_earlier_queries_do_not_repeat_a_probe() {
+    check_raft_and_paxos_seeds(&[404_102]);
+}
+
+#[test]
+fn a_lagging_node_that_loses_its_leader_catches_up_only_once_for_a_quorum_read() {
+    check_raft_and_paxos_seeds(&[401_634]);
+}
+
+#[test]
+fn a_session_does_not_expire_while_its_renewal_waits_for_a_slot() {
+    check_raft_and_paxos_seeds(&[402_658, 403_914]);
 }
 
 /// The availability check says nothing about a time without a working quorum.
