@@ -39,6 +39,9 @@ use crate::role::RoleState;
 /// so a slow link does not make a source silent.
 const SILENT_INTERVALS: u32 = 2;
 
+/// A source is replaced after this many queries without a reply, or after twice as many if it has replied to one.
+const QUERIES_MAX: u32 = 2;
+
 /// The minimum number of pages between two requests to all peers.
 const RACE_PAGES: u32 = 16;
 
@@ -63,8 +66,8 @@ pub(crate) struct CatchUp {
     /// The number of pages that must arrive before the next request to all peers.
     pages_before_race: u32,
     ask_timer: AskTimer,
-    /// Whether the source has sent nothing since the last query.
-    is_silent: bool,
+    /// The number of further queries before a silent source is replaced.
+    queries_left: u32,
     /// When the first read query was sent since the source's last report or page.
     read_query_at: Option<MonoTime>,
 }
@@ -124,7 +127,7 @@ impl CatchUp {
         } else if total_size_bytes(page) <= bytes_max / 2 {
             self.page_slots = self.page_slots.max(2 * page.len() as u64);
         }
-        (self.ask_timer, self.is_silent, self.read_query_at) = (AskTimer::new(now), false, None);
+        (self.ask_timer, self.queries_left, self.read_query_at) = (AskTimer::new(now), QUERIES_MAX, None);
         self.pages_before_race = self.pages_before_race.saturating_sub(1);
         true
     }
@@ -177,7 +180,7 @@ impl MultiPaxosProtocol {
             race: None,
             pages_before_race: 0,
             ask_timer: AskTimer::new(self.now),
-            is_silent: false,
+            queries_left: QUERIES_MAX,
             read_query_at: None,
         });
     }
@@ -210,7 +213,7 @@ impl MultiPaxosProtocol {
             && let Some((from, through)) = catch_up.next_request(chosen_through, pages_max)
         {
             if catch_up.requested.is_empty() {
-                catch_up.ask_timer.restart(self.now);
+                catch_up.ask_timer = AskTimer::new(self.now);
             }
             catch_up.requested.insert(from, (through, self.learn_round));
             let (source, wanted) = (catch_up.source, catch_up.wanted);
@@ -224,7 +227,7 @@ impl MultiPaxosProtocol {
         waiting.map_or(MonoTime::NEVER, |catch_up| catch_up.ask_timer.deadline(self.config.timing.heartbeat_interval))
     }
 
-    /// Queries a source whose pages are late, or replaces it if it has not replied to the last query.
+    /// Queries a source whose pages are late, or replaces it if it has not replied to the last queries.
     pub(crate) fn check_catch_up_timer(&mut self) {
         let Some(catch_up) = self.catch_up.as_mut().filter(|catch_up| !catch_up.requested.is_empty()) else { return };
         let interval = self.config.timing.heartbeat_interval;
@@ -240,10 +243,10 @@ impl MultiPaxosProtocol {
             catch_up.untried[position..].rotate_left(1);
             return self.replace_source();
         }
-        if catch_up.is_silent {
+        if catch_up.queries_left == 0 {
             return self.replace_source();
         }
-        catch_up.is_silent = true;
+        catch_up.queries_left -= 1;
         self.learn_round += 1;
         let (source, round) = (catch_up.source, self.learn_round);
         self.send(source, Message::LearnQuery(LearnQuery { round }));
@@ -268,14 +271,14 @@ impl MultiPaxosProtocol {
             self.catch_up = None;
             return self.quorum_reads.forget_commits();
         };
-        (catch_up.source, catch_up.ask_timer, catch_up.is_silent) = (source, AskTimer::new(self.now), false);
+        (catch_up.source, catch_up.ask_timer, catch_up.queries_left) = (source, AskTimer::new(self.now), QUERIES_MAX);
         catch_up.read_query_at = None;
         catch_up.repeat_before(u64::MAX);
     }
 
     pub(crate) fn on_learn_report(&mut self, from: NodeId, report: LearnReport) {
         let Some(catch_up) = self.catch_up.as_mut().filter(|catch_up| catch_up.source == from) else { return };
-        catch_up.is_silent = false;
+        catch_up.queries_left = 2 * QUERIES_MAX;
         if report.follows_pages {
             catch_up.repeat_before(report.round);
         }
@@ -295,8 +298,8 @@ impl MultiPaxosProtocol {
                 self.replace_source();
             }
             _ => {
-                catch_up.is_silent = false;
-                catch_up.ask_timer.restart(self.now + self.config.timing.election_timeout);
+                catch_up.queries_left = 2 * QUERIES_MAX;
+                catch_up.ask_timer = AskTimer::new(self.now + self.config.timing.election_timeout);
             }
         }
     }

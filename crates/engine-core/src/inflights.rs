@@ -20,43 +20,32 @@ use std::time::Duration;
 
 use consensus_api::{Limits, LogIndex, MonoTime};
 
-/// The wait before the first query, in heartbeat intervals. [`AskTimer::take_due`] doubles it, up to sixteen intervals.
+/// The wait before each query, in heartbeat intervals. It does not grow: a query is as small as a heartbeat, and with a
+/// back-off a few lost queries would stop a bare quorum for seconds.
 const ASK_INTERVALS: u32 = 4;
-const DOUBLINGS_MAX: u32 = 2;
 
-/// A timer with exponential back-off for querying a peer that does not respond.
+/// A timer for querying a peer whose response is late.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct AskTimer {
     since: MonoTime,
-    asked: u32,
 }
 
 impl AskTimer {
     /// Starts the timer. Call this when a message is sent, or when the peer makes progress.
     pub fn new(now: MonoTime) -> AskTimer {
-        AskTimer { since: now, asked: 0 }
+        AskTimer { since: now }
     }
 
-    /// Restarts the current wait at `at`, without resetting the back-off.
-    pub fn restart(&mut self, at: MonoTime) {
-        self.since = at;
-    }
-
-    /// Returns when the next query is due: 4, 8 or 16 heartbeat intervals after the wait began.
+    /// Returns when the next query is due.
     pub fn deadline(&self, heartbeat_interval: Duration) -> MonoTime {
-        self.since + heartbeat_interval * (ASK_INTERVALS << self.asked)
-    }
-
-    /// Returns whether the [deadline](Self::deadline) has been reached.
-    pub fn is_due(&self, now: MonoTime, heartbeat_interval: Duration) -> bool {
-        now >= self.deadline(heartbeat_interval)
+        self.since + heartbeat_interval * ASK_INTERVALS
     }
 
     /// Returns whether a query is due, and if so starts the next wait.
     pub fn take_due(&mut self, now: MonoTime, heartbeat_interval: Duration) -> bool {
-        let is_due = self.is_due(now, heartbeat_interval);
+        let is_due = now >= self.deadline(heartbeat_interval);
         if is_due {
-            *self = AskTimer { since: now, asked: (self.asked + 1).min(DOUBLINGS_MAX) };
+            self.since = now;
         }
         is_due
     }
@@ -161,13 +150,10 @@ impl InFlight {
     }
 
     /// Returns whether to ask the peer now what has arrived. If so, the query counts as sent.
-    ///
-    /// Call this only for a peer that responds to heartbeats. Such a peer needs no back-off, because a query is as
-    /// small as a heartbeat. With a back-off, a few lost queries would stop a bare quorum for seconds.
     pub fn should_ask(&mut self, now: MonoTime, heartbeat_interval: Duration) -> bool {
-        let should_ask = !self.messages.is_empty() && self.ask_timer.is_due(now, heartbeat_interval);
+        let should_ask = !self.messages.is_empty() && self.ask_timer.take_due(now, heartbeat_interval);
         if should_ask {
-            (self.ask_timer, self.asked_at) = (AskTimer::new(now), now);
+            self.asked_at = now;
         }
         should_ask
     }
@@ -257,14 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_between_questions_doubles_up_to_a_bound() {
-        let mut timer = AskTimer::new(at(1));
-        let asked: Vec<u64> = (1..=700).filter(|micros| timer.take_due(at(*micros), INTERVAL)).collect();
-        assert_eq!(asked, [41, 121, 281, 441, 601]);
-    }
-
-    #[test]
-    fn a_peer_that_responds_to_heartbeats_is_asked_at_a_steady_rate() {
+    fn a_late_peer_is_asked_at_a_steady_rate() {
         let mut flight = in_flight(&[(1, 1)]);
         let asked: Vec<u64> = (1..=200).filter(|micros| flight.should_ask(at(*micros), INTERVAL)).collect();
         assert_eq!(asked, [41, 81, 121, 161]);

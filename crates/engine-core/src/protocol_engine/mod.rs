@@ -229,6 +229,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
         let output = if std::mem::take(&mut self.has_output) { self.take_output() } else { ProtocolOutput::default() };
         let ProtocolOutput { write, commit_index, mut log_read, snapshots, connected_peers, .. } = output;
         self.apply_queue.commit_through(commit_index);
+        self.effects.reads_ready.extend(self.reads.complete_delegated(self.apply_queue.committed()));
         log_read.extend(self.apply_queue.emit(&self.config.limits, &mut self.effects.committed));
         self.effects.committed.iter().for_each(|record| self.ticker.observe(record.first().log_time, self.now));
         self.filter_committed();

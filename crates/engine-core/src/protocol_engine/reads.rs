@@ -9,14 +9,15 @@
 //! arrived, so every read in it is linearizable.
 //!
 //! A quorum read needs no leader, but its node may reach the leader and no quorum. So while a batch of quorum reads is
-//! *overdue*, a node that hears the leader also asks the leader to find the quorum, and the first index completes a read.
-//! No further batch of quorum reads starts meanwhile, since the protocol would collect them without a bound.
+//! *overdue*, a node that hears the leader also asks the leader to find the quorum, and the first index that this node
+//! commits completes a read. No further batch of quorum reads starts meanwhile, since the protocol would collect them
+//! without a bound.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use consensus_api::{
-    Ballot, Data, MonoTime, NodeId, Protocol, ReadMode, ReadReady, ReadState, Rejected, Rejection, RequestId,
+    Ballot, Data, LogIndex, MonoTime, NodeId, Protocol, ReadMode, ReadReady, ReadState, Rejected, Rejection, RequestId,
 };
 
 use super::ProtocolEngine;
@@ -34,6 +35,8 @@ pub(super) struct ReadBatches {
     timed: Option<(u64, MonoTime)>,
     // When the leader was last asked for all quorum reads. `None` unless the timed batch is overdue.
     delegated_at: Option<MonoTime>,
+    // The indexes that the leader has found for reads in the batches.
+    delegated: BTreeMap<RequestId, LogIndex>,
     // The ids in all batches.
     ids: BTreeSet<RequestId>,
     // The number of these ids for each node that has any.
@@ -109,7 +112,7 @@ impl ReadBatches {
             return Vec::new();
         }
         self.delegated_at = Some(now);
-        self.ids.iter().copied().filter(|id| id.origin == me).collect()
+        self.ids.iter().copied().filter(|id| id.origin == me && !self.delegated.contains_key(id)).collect()
     }
 
     /// Lets further batches start, because the leader that was asked for their reads is lost. A node that lags would
@@ -120,9 +123,22 @@ impl ReadBatches {
         }
     }
 
-    /// Removes the reads for which the leader has found an index first, and returns them.
-    pub(super) fn complete_delegated(&mut self, ready: &[ReadReady]) -> Vec<ReadReady> {
-        let completed: Vec<ReadReady> = ready.iter().copied().filter(|read| self.remove(read.id)).collect();
+    /// Records the indexes that the leader has found. The reads stay in their batches: at a node that lags, a batch may
+    /// be waiting for a much lower index.
+    pub(super) fn record_delegated(&mut self, ready: &[ReadReady]) {
+        for read in ready.iter().filter(|read| self.ids.contains(&read.id)) {
+            self.delegated.entry(read.id).or_insert(read.index);
+        }
+    }
+
+    /// Removes and returns the oldest reads whose index from the leader is committed.
+    #[inline]
+    pub(super) fn complete_delegated(&mut self, committed: LogIndex) -> Vec<ReadReady> {
+        let mut completed = Vec::new();
+        while let Some((&id, &index)) = self.delegated.first_key_value().filter(|(_, index)| **index <= committed) {
+            self.remove(id);
+            completed.push(ReadReady { id, index });
+        }
         if !completed.is_empty() {
             let batches = self.waiting.values_mut().chain(self.started.values_mut().map(|(_, ids)| ids));
             batches.for_each(|batch| batch.retain(|id| self.ids.contains(id)));
@@ -132,6 +148,7 @@ impl ReadBatches {
     }
 
     fn remove(&mut self, id: RequestId) -> bool {
+        self.delegated.remove(&id);
         let was_waiting = self.ids.remove(&id);
         if let Some(count) = self.counts.get_mut(&id.origin).filter(|_| was_waiting) {
             *count -= 1;

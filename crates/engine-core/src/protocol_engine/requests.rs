@@ -84,7 +84,7 @@ impl<P: Protocol> ProtocolEngine<P> {
                 self.effects.rejected.extend(own.filter(|rejected| !self.reads.contains(rejected.id)));
             }
             Forwarded::ReadIndex { ready } => {
-                self.effects.reads_ready.extend(self.reads.complete_delegated(&ready));
+                self.reads.record_delegated(&ready);
                 self.effects.reads_ready.extend(self.forward_queue.responded(ready));
             }
         }
