@@ -131,10 +131,10 @@ fn new_commands_do_not_starve_a_command_that_was_sent_to_two_leaders() {
     check_raft_and_paxos_seeds(&[102_131, 102_946]);
 }
 
-/// With 15 % loss, several queries for the same lost entries are lost in a row.
+/// With 15 % and 30 % loss, several queries for the same lost entries are lost in a row.
 #[test]
-fn lost_queries_do_not_stop_a_bare_quorum() {
-    check_raft_and_paxos_seeds(&[200_281]);
+fn lost_queries_do_not_stop_replication_or_catch_up() {
+    check_raft_and_paxos_seeds(&[200_281, 407_283]);
 }
 
 #[test]
@@ -148,13 +148,20 @@ fn replies_to_earlier_queries_do_not_repeat_a_probe() {
 }
 
 #[test]
-fn a_lagging_node_that_loses_its_leader_catches_up_only_once_for_a_quorum_read() {
-    check_raft_and_paxos_seeds(&[401_634]);
+fn a_lagging_node_catches_up_only_once_for_a_quorum_read() {
+    check_raft_and_paxos_seeds(&[401_634, 405_866]);
 }
 
 #[test]
 fn a_session_does_not_expire_while_its_renewal_waits_for_a_slot() {
     check_raft_and_paxos_seeds(&[402_658, 403_914]);
+}
+
+/// One node serves as many reads as its limit allows, and another gets one entry per round trip.
+#[test]
+fn work_at_a_configured_limit_is_no_outage() {
+    check_quepaxa_seeds(&[405_802]);
+    check_raft_and_paxos_seeds(&[406_748]);
 }
 
 /// The availability check says nothing about a time without a working quorum.
