@@ -9,7 +9,7 @@
 //! The [delay δ](crate::hedging_delay) only saves work: any value is safe and live. Both attempts may succeed, so the commands are
 //! [`Payload::Hedged`]. A command stays here through all changes of leader, until its caller gives up.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use consensus_api::{
@@ -53,6 +53,11 @@ enum CommandState {
     Sent(MonoTime),
     /// This node drives the slot for the command.
     Hedged(LogIndex),
+}
+
+impl CommandState {
+    /// The command has lost its slot to another hedge, and its delay has already passed.
+    const LOST_TO_HEDGE: CommandState = CommandState::Sent(MonoTime { micros: 0 });
 }
 
 impl Commands {
@@ -249,15 +254,37 @@ impl QuePaxaProtocol {
         self.propose_displaced();
         let slots: BTreeMap<u64, LogIndex> = self.log.own_commands().iter().rev().map(|(at, it)| (*it, *at)).collect();
         let mut list = std::mem::take(&mut self.commands.list);
+        let mut retried = BTreeSet::new();
         for (number, command) in (self.commands.first_number..).zip(&mut list) {
             if let Some(command) = command.as_mut().filter(|command| matches!(command.state, CommandState::Sent(_))) {
                 let slot = slots.get(&number).copied().inspect(|slot| self.proposer.drive_through(*slot));
                 let slot = slot.unwrap_or_else(|| self.propose_in_free_slot(command.value.clone()));
+                retried.extend((command.state == CommandState::LOST_TO_HEDGE).then_some(slot));
                 command.state = CommandState::Hedged(slot);
                 self.commands.last_hedged = self.commands.last_hedged.max(slot);
             }
         }
         self.commands.list = list;
+        if !retried.is_empty() {
+            self.move_to_front(&retried);
+        }
+    }
+
+    /// Gives the lowest reserved slots to the commands in the slots `retried`, which have lost to other hedges. They would
+    /// otherwise wait behind the whole backlog after each loss. A command that has lost to the leader must not go first: it
+    /// would lose again and again, and the commands behind it would never be sent to the leader a second time.
+    fn move_to_front(&mut self, retried: &BTreeSet<LogIndex>) {
+        let reserved = self.commands.list.iter_mut().flatten().filter_map(|command| match command.state {
+            CommandState::Hedged(slot) if self.proposer.is_reserved_for(slot, &command.value) => Some((slot, command)),
+            _ => None,
+        });
+        let mut commands: Vec<_> = reserved.collect();
+        let slots: BTreeSet<LogIndex> = commands.iter().map(|(slot, _)| *slot).collect();
+        commands.sort_unstable_by_key(|(slot, _)| (!retried.contains(slot), *slot));
+        for (slot, (_, command)) in slots.into_iter().zip(commands) {
+            self.proposer.reassign(slot, &command.value);
+            command.state = CommandState::Hedged(slot);
+        }
     }
 
     /// Removes the commands that the prefix now includes, and retries the hedged commands that have lost their slots.
@@ -287,8 +314,7 @@ impl QuePaxaProtocol {
                 && slot <= log.decided_through()
             {
                 let has_leader_won = log.last_won_by_leader >= slot;
-                command.state =
-                    if has_leader_won { CommandState::Unsent } else { CommandState::Sent(MonoTime::default()) };
+                command.state = if has_leader_won { CommandState::Unsent } else { CommandState::LOST_TO_HEDGE };
                 commands.unsent_from = 0;
             }
         }

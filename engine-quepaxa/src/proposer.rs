@@ -92,10 +92,21 @@ impl Proposer {
         self.reserved.last_key_value().map_or(self.through, |(slot, _)| self.through.max(*slot))
     }
 
+    /// Returns whether the slot is reserved for this command, and has not started.
+    pub(crate) fn is_reserved_for(&self, slot: LogIndex, command: &Value) -> bool {
+        let is_same = |value: &Value| value.payload.request_id() == command.payload.request_id();
+        slot >= self.next && self.reserved.get(&slot).is_some_and(is_same)
+    }
+
+    /// Gives a reserved slot to another command, whose timestamp is raised to that of the reservation.
+    pub(crate) fn reassign(&mut self, slot: LogIndex, command: &Value) {
+        self.reserved.entry(slot).and_modify(|value| *value = command.clone().stamped(value.log_time));
+    }
+
     /// Releases a slot that is reserved for this command and has not started, because another slot has decided the
     /// command. A backlog of such copies would keep the log busy for seconds, with timestamps that do not advance.
     pub(crate) fn release(&mut self, slot: LogIndex, command: &Value) {
-        if self.reserved.get(&slot).is_some_and(|value| value.payload.request_id() == command.payload.request_id()) {
+        if self.is_reserved_for(slot, command) {
             self.reserved.remove(&slot);
         }
     }

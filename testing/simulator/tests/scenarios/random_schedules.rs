@@ -120,6 +120,11 @@ fn a_node_that_only_hears_the_leader_writes_through_a_peer() {
     check_quepaxa_seeds(&[403_515]);
 }
 
+#[test]
+fn a_hedged_command_that_loses_its_slot_keeps_its_place_in_the_queue() {
+    check_quepaxa_seeds(&[408_850]);
+}
+
 fn check_raft_and_paxos_seeds(seeds: &[u64]) {
     for case in seeds.iter().copied().map(Case::of_seed) {
         run_case::<Raft>(&case).and(run_case::<MultiPaxos>(&case)).unwrap_or_else(|failure| panic!("{failure}"));
