@@ -389,7 +389,7 @@ impl World {
 
     pub(crate) fn record(&mut self, event: Event) {
         self.record_event(&event);
-        self.request_log.observe(self.now, &event, self.config.limits.reads_max, &mut self.checks.exemptions);
+        self.request_log.observe(self.now, &event, &mut self.checks.exemptions);
         self.trace.record(self.now, event);
     }
 }

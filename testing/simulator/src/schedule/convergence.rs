@@ -27,8 +27,6 @@ const SNAPSHOT_VALUES: usize = 32;
 const SNAPSHOTS_MAX: u64 = 2;
 /// The share of a slow link that is left for catching up.
 const SPARE_SHARE: f64 = 0.2;
-/// Round trips leave a slow link idle for at most one part in this many.
-const IDLE_PARTS: u32 = 8;
 /// The time for an election and for the first requests, in election timeouts.
 const TIMEOUTS_MAX: u32 = 20;
 
@@ -74,7 +72,7 @@ impl Run {
         let follower =
             members.iter().copied().find(|id| Some(*id) != leader && self.world.atlas.is_quorum(&others(id)));
         let Some((leader, follower)) = leader.zip(follower) else { return Ok(()) };
-        let interval = self.election_timeout() / 4 + self.output_delay() * IDLE_PARTS;
+        let interval = self.election_timeout() / 4;
         let rate = VALUE_BYTES as u64 * 100 / LOAD_PERCENT * 1_000_000 / interval.as_micros() as u64;
         if !self.is_limited_by_rate(interval, rate) {
             return Ok(());
@@ -83,7 +81,8 @@ impl Run {
         members.iter().filter(|id| **id != follower).for_each(|id| self.world.limit_rate(*id, follower, rate));
         self.world.restart(follower)?;
         let patience = self.election_timeout() * TIMEOUTS_MAX * self.disturbance();
-        let gain = SPARE_SHARE - self.idle_time().div_duration_f64(interval);
+        // With one entry in flight, the link is idle for a round trip after each value.
+        let gain = SPARE_SHARE - self.world.batch_time(VALUE_BYTES as u64).div_duration_f64(interval);
         let missing = match self.world.snapshot_time(&[follower]) {
             // The other nodes have kept their logs for the follower.
             Duration::ZERO => self.world.catch_up_time(&[follower]) / 2,
@@ -105,21 +104,9 @@ impl Run {
         // link must carry 1 MiB. A run may keep the log for only a second.
         let message_time =
             Duration::from_micros(self.knobs.limits.message_bytes_max as u64 * 1_000_000 / bytes_per_second);
-        message_time * 2 <= self.knobs.snapshots.transfer.keep_log_for && self.idle_time() * IDLE_PARTS <= interval
-    }
-
-    /// Returns how long the link is idle after each value if the run allows only one entry in flight.
-    fn idle_time(&self) -> Duration {
-        self.world.batch_time(VALUE_BYTES as u64) + self.output_delay()
-    }
-
-    /// Returns how long the nodes collect inputs between two values, if the run allows only one entry in flight. They may
-    /// do so before the read, the append, the write and the reply.
-    fn output_delay(&self) -> Duration {
-        let limits = &self.knobs.limits;
-        let is_serial = limits.inflight_messages_max == 1 || limits.inflight_bytes_max <= VALUE_BYTES;
-        let outputs = if is_serial { 4 } else { 0 };
-        self.knobs.local.mean() * outputs * self.knobs.batching_permille as u32 / 1000
+        // A run may allow only one entry in flight, so round trips and CPU time add to the transmission time.
+        let batch_time = self.world.batch_time(VALUE_BYTES as u64);
+        message_time * 2 <= self.knobs.snapshots.transfer.keep_log_for && batch_time * 8 <= interval
     }
 
     /// Crashes a follower, and makes the other nodes write a large state and trim their logs.

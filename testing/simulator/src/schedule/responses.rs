@@ -94,12 +94,11 @@ impl Run {
     }
 
     /// Returns when the oldest open request arrived, if the node rejects further requests as busy. These rejections end
-    /// only when such a request completes, even if they continue a series that began for another reason. Without an open
-    /// request of this kind, reads of the other kind may fill the node, and it is available while it serves those.
+    /// only when such a request completes, even if they continue a series that began for another reason.
     fn busy_since(&mut self, node: NodeId, kind: RequestKind) -> MonoTime {
         let requests = self.world.request_log.of(node, kind);
         let is_busy = matches!(requests.rejected, Some((_, Rejection::Busy)));
-        if is_busy { requests.oldest().map_or(requests.served_at_limit_at, |(_, at)| at) } else { MonoTime::default() }
+        requests.oldest().filter(|_| is_busy).map_or(MonoTime::default(), |(_, at)| at)
     }
 
     pub(super) fn send_request(&mut self, node: NodeId, kind: RequestKind) -> Result<(), RunError> {

@@ -45,8 +45,6 @@ pub(crate) struct Requests {
     /// The time of the first rejection since the last success, and the latest reason.
     pub(crate) rejected: Option<(MonoTime, Rejection)>,
     pub(crate) served_at: MonoTime,
-    /// For reads, when the node last served a read of either kind while it was at the limit that both kinds share.
-    pub(crate) served_at_limit_at: MonoTime,
     /// The latencies of the successful requests, until a check takes them.
     pub(crate) latencies: Vec<Duration>,
 }
@@ -104,15 +102,14 @@ impl RequestLog {
         }
     }
 
-    pub(super) fn observe(&mut self, now: MonoTime, event: &Event, reads_max: usize, exemptions: &mut ExemptionCounts) {
+    pub(super) fn observe(&mut self, now: MonoTime, event: &Event, exemptions: &mut ExemptionCounts) {
         match event {
             Event::Proposed(id, data) => self.open(*id, RequestKind::Write, data.len(), now),
             Event::ReadRequested(id, mode) => {
                 let kind = if *mode == ReadMode::Quorum { RequestKind::QuorumRead } else { RequestKind::Read };
                 self.open(*id, kind, 0, now);
             }
-            Event::Acknowledged(id, _) => self.served(*id, now),
-            Event::ReadServed(id, ..) => self.read_served(*id, reads_max, now),
+            Event::Acknowledged(id, _) | Event::ReadServed(id, ..) => self.served(*id, now),
             Event::Rejected(rejected) => self.rejected(rejected.id, &rejected.reason, now),
             Event::Crashed { node, .. } => self.requests.retain(|(other, _), _| other != node),
             Event::Role(node, change) => _ = self.eras.insert(*node, change.ballot.era()),
@@ -148,14 +145,6 @@ impl RequestLog {
         let mut of_node =
             self.requests.range_mut((id.origin, RequestKind::Write)..=(id.origin, RequestKind::QuorumRead));
         of_node.find_map(|(_, requests)| requests.open.remove(&id).map(|open| (requests, open.arrived_at)))
-    }
-
-    fn read_served(&mut self, id: RequestId, reads_max: usize, now: MonoTime) {
-        let kinds = (id.origin, RequestKind::Read)..=(id.origin, RequestKind::QuorumRead);
-        if self.requests.range(kinds.clone()).map(|(_, requests)| requests.open.len()).sum::<usize>() >= reads_max {
-            self.requests.range_mut(kinds).for_each(|(_, requests)| requests.served_at_limit_at = now);
-        }
-        self.served(id, now);
     }
 
     fn served(&mut self, id: RequestId, now: MonoTime) {

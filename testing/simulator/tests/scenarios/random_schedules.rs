@@ -162,13 +162,6 @@ fn a_session_does_not_expire_while_its_renewal_waits_for_a_slot() {
     check_raft_and_paxos_seeds(&[402_658, 403_914]);
 }
 
-/// One node serves as many reads as its limit allows, and another gets one entry per round trip.
-#[test]
-fn work_at_a_configured_limit_is_no_outage() {
-    check_quepaxa_seeds(&[405_802]);
-    check_raft_and_paxos_seeds(&[406_748]);
-}
-
 /// The availability check says nothing about a time without a working quorum.
 fn check_availability_is_in_force(reports: &[Report]) {
     let mut all = AvailabilityCounts::default();
