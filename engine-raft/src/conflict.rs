@@ -83,6 +83,15 @@ impl Sender<'_> {
         let bytes_max = self.config.limits.message_bytes_max;
         self.output.log_read.push(LogRead { id, first, last, bytes_max });
     }
+
+    /// Reads the peer's next message while the earlier messages are in flight, so that the link does not wait for the disk.
+    pub(crate) fn read_ahead(&mut self, peer: NodeId, progress: &mut Progress) {
+        let (next, last) = (progress.next_index, self.log.last_index());
+        let is_only_on_disk = next <= last && next > self.log.base().index && self.log.cache().get(next).is_none();
+        if is_only_on_disk && progress.pending_read.is_none() && progress.read_ahead.is_none() {
+            self.fetch_entries(peer, progress, (next, last));
+        }
+    }
 }
 
 impl RaftProtocol {
@@ -102,7 +111,10 @@ impl RaftProtocol {
         };
         progress.pending_read = None;
         // Meanwhile the peer may have advanced, or be probed again.
-        let Some((next, last)) = progress.unsent(sender.log.last_index(), &sender.config.limits) else { return };
+        let Some((next, last)) = progress.unsent(sender.log.last_index(), &sender.config.limits) else {
+            progress.read_ahead = Some(entries.into());
+            return;
+        };
         entries.retain(|entry| (next..=last).contains(&entry.index));
         let follows = entries.first().is_some_and(|entry| entry.index == next);
         if follows && matches!(progress.phase, Phase::Optimistic | Phase::Replicate) {

@@ -263,6 +263,7 @@ impl Sender<'_> {
     /// Sends the lost entries, and everything from `next_index` on as far as the limits allow. Entries that have left
     /// the cache are read first.
     fn pipeline(&mut self, peer: NodeId, progress: &mut Progress) {
+        progress.read_ahead.take_if(|entries| entries.first().is_none_or(|entry| entry.index != progress.next_index));
         while progress.pending_read.is_none()
             && let Some((first, last)) = progress.unsent(self.log.last_index(), &self.config.limits)
         {
@@ -270,12 +271,14 @@ impl Sender<'_> {
                 progress.probe_from(first);
                 return self.probe(peer, progress);
             }
-            let entries = self.cached_entries((first, last));
+            let read_ahead = progress.read_ahead.take_if(|_| progress.lost.is_empty());
+            let entries = read_ahead.unwrap_or_else(|| self.cached_entries((first, last)));
             if entries.is_empty() {
                 return self.fetch_entries(peer, progress, (first, last));
             }
             self.send_next(peer, progress, entries);
         }
+        self.read_ahead(peer, progress);
     }
 
     /// Sends these entries, which are the first [`unsent`](Progress::unsent) entries, and assumes that they arrive.

@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use consensus_api::{
-    Ballot, HardState, Limits, LogIndex, LogReadId, Member, MonoTime, NodeId, Role, Timing, Votes, WriteId,
+    Ballot, Entries, HardState, Limits, LogIndex, LogReadId, Member, MonoTime, NodeId, Role, Timing, Votes, WriteId,
 };
 use engine_core::commit_notice::CommitNotice;
 use engine_core::detector::QuorumActivity;
@@ -104,6 +104,9 @@ pub(crate) struct Progress {
     pub(crate) sent_commit: Option<LogIndex>,
     /// The pending read of entries that this peer needs and that have left the cache.
     pub(crate) pending_read: Option<LogReadId>,
+    /// One message of entries that were read while the limits allowed no further message. A leader never replaces its
+    /// entries, so they stay valid.
+    pub(crate) read_ahead: Option<Entries>,
     /// Set when the peer is no longer a member.
     pub(crate) removed: Option<RemovedPeer>,
 }
@@ -189,6 +192,7 @@ impl Progress {
             has_responded: false,
             sent_commit: None,
             pending_read: None,
+            read_ahead: None,
             removed: None,
         }
     }

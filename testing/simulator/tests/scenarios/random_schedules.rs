@@ -162,6 +162,12 @@ fn a_session_does_not_expire_while_its_renewal_waits_for_a_slot() {
     check_raft_and_paxos_seeds(&[402_658, 403_914]);
 }
 
+/// With one entry in flight and no cache, a slow link was idle during each read from the log.
+#[test]
+fn a_slow_link_does_not_wait_for_the_leaders_disk() {
+    check_raft_and_paxos_seeds(&[406_748]);
+}
+
 /// The availability check says nothing about a time without a working quorum.
 fn check_availability_is_in_force(reports: &[Report]) {
     let mut all = AvailabilityCounts::default();
