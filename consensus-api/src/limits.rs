@@ -23,7 +23,7 @@ pub struct Limits {
     pub cache_bytes_max: usize,
     /// The maximum size of the committed entries that wait for the state machine.
     pub unapplied_bytes_max: usize,
-    /// The maximum number of reads of each node that wait for a read index.
+    /// The maximum number of reads of each node and mode that wait for a read index.
     pub reads_max: usize,
 }
 

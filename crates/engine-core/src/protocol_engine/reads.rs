@@ -13,7 +13,7 @@
 //! commits completes a read. No further batch of quorum reads starts meanwhile, since the protocol would collect them
 //! without a bound.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use consensus_api::{
@@ -38,25 +38,26 @@ pub(super) struct ReadBatches {
     // The indexes that the leader has found for reads in the batches.
     delegated: BTreeMap<RequestId, LogIndex>,
     // The ids in all batches.
-    ids: BTreeSet<RequestId>,
-    // The number of these ids for each node that has any.
-    counts: BTreeMap<NodeId, usize>,
+    ids: BTreeMap<RequestId, ReadMode>,
+    // The number of these ids for each node and mode that has any.
+    counts: BTreeMap<(NodeId, ReadMode), usize>,
 }
 
 impl ReadBatches {
     /// Adds a read. A duplicate of a waiting read is ignored, since both get the same response.
     ///
-    /// The limit is for each node, so that the clients of one node cannot starve those of another.
+    /// The limit is for each node and mode, so that neither can starve another: reads that wait for a slow leader must
+    /// leave room for quorum reads.
     fn push(&mut self, id: RequestId, mode: ReadMode, reads_max: usize) -> Result<(), Rejection> {
-        if self.ids.contains(&id) {
+        if self.ids.contains_key(&id) {
             return Ok(());
         }
-        let count = self.counts.entry(id.origin).or_default();
+        let count = self.counts.entry((id.origin, mode)).or_default();
         if *count >= reads_max {
             return Err(Rejection::Busy);
         }
         *count += 1;
-        self.ids.insert(id);
+        self.ids.insert(id, mode);
         self.waiting.entry(mode).or_default().push(id);
         Ok(())
     }
@@ -73,7 +74,7 @@ impl ReadBatches {
 
     /// Returns whether the read waits in a batch.
     pub(super) fn contains(&self, id: RequestId) -> bool {
-        self.ids.contains(&id)
+        self.ids.contains_key(&id)
     }
 
     /// Closes the current batches. Returns the context and mode of each batch.
@@ -112,7 +113,7 @@ impl ReadBatches {
             return Vec::new();
         }
         self.delegated_at = Some(now);
-        self.ids.iter().copied().filter(|id| id.origin == me && !self.delegated.contains_key(id)).collect()
+        self.ids.keys().copied().filter(|id| id.origin == me && !self.delegated.contains_key(id)).collect()
     }
 
     /// Lets further batches start, because the leader that was asked for their reads is lost. A node that lags would
@@ -126,7 +127,7 @@ impl ReadBatches {
     /// Records the indexes that the leader has found. The reads stay in their batches: at a node that lags, a batch may
     /// be waiting for a much lower index.
     pub(super) fn record_delegated(&mut self, ready: &[ReadReady]) {
-        for read in ready.iter().filter(|read| self.ids.contains(&read.id)) {
+        for read in ready.iter().filter(|read| self.ids.contains_key(&read.id)) {
             self.delegated.entry(read.id).or_insert(read.index);
         }
     }
@@ -141,7 +142,7 @@ impl ReadBatches {
         }
         if !completed.is_empty() {
             let batches = self.waiting.values_mut().chain(self.started.values_mut().map(|(_, ids)| ids));
-            batches.for_each(|batch| batch.retain(|id| self.ids.contains(id)));
+            batches.for_each(|batch| batch.retain(|id| self.ids.contains_key(id)));
             self.waiting.retain(|_, batch| !batch.is_empty());
         }
         completed
@@ -149,14 +150,13 @@ impl ReadBatches {
 
     fn remove(&mut self, id: RequestId) -> bool {
         self.delegated.remove(&id);
-        let was_waiting = self.ids.remove(&id);
-        if let Some(count) = self.counts.get_mut(&id.origin).filter(|_| was_waiting) {
-            *count -= 1;
-            if *count == 0 {
-                self.counts.remove(&id.origin);
-            }
+        let Some(mode) = self.ids.remove(&id) else { return false };
+        let count = self.counts.entry((id.origin, mode)).or_default();
+        *count -= 1;
+        if *count == 0 {
+            self.counts.remove(&(id.origin, mode));
         }
-        was_waiting
+        true
     }
 
     fn forget(&mut self, ids: &[RequestId]) {
