@@ -87,7 +87,12 @@ impl World {
         let Some(node) = self.nodes.get(&id).filter(|node| node.process.is_none()) else { return Ok(()) };
         let boot = node.boot + 1;
         self.record(Event::Restarted(id, boot));
-        self.start(id)
+        self.start(id)?;
+        // The crash may have lost the write that began the node's last era.
+        if let Some(era) = self.status(id).map(|status| status.ballot.era()) {
+            self.request_log.eras.insert(id, era);
+        }
+        Ok(())
     }
 
     /// Suspends a node: its events wait.

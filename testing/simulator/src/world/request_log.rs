@@ -63,8 +63,8 @@ pub(crate) struct RequestLog {
     executions: BTreeMap<RequestId, (LogIndex, Bytes)>,
     /// The applied index at which each read was served.
     reads: BTreeMap<RequestId, LogIndex>,
-    /// The era that each node has last reported.
-    eras: BTreeMap<NodeId, Era>,
+    /// The era that each node has last reported, or has restarted in.
+    pub(super) eras: BTreeMap<NodeId, Era>,
     /// The number of requests and changes that may rightly replace the leader.
     pub(crate) admin_events: u64,
 }
