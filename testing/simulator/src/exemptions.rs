@@ -62,6 +62,9 @@ exemptions! {
     DisruptiveNode:
         "Without pre-vote or check-quorum, Raft and Multi-Paxos need not keep a leader while a faulty node runs.",
         "In the basic protocols, any node that hears no leader deposes it (Raft thesis §9.6).";
+    ReorderedAppends:
+        "Without early appends, a Raft follower must gain on the load only over links that keep the order of messages.",
+        "A follower rejects an append after a gap, so pipelining assumes such links (Raft thesis §10.2.2).";
     RemovedNode:
         "A request gets no response if its node is removed from the cluster meanwhile.",
         "Only members learn what is decided.";

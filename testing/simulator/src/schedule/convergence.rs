@@ -8,9 +8,12 @@
 use std::time::Duration;
 
 use consensus_api::{Data, LogIndex, NodeId};
+use engine_raft::options::EARLY_APPENDS;
 use kv_machine::{Command, Expect};
 
 use super::run::{Run, RunError, TURN};
+use crate::exemptions::Exemption;
+use crate::network::LinkFaults;
 use crate::world::Survivors;
 
 /// One of this many runs with snapshots, small messages and short round trips ends with a follower behind slow links.
@@ -33,6 +36,10 @@ const TIMEOUTS_MAX: u32 = 20;
 impl Run {
     /// Waits until all members are current. The clients must still be running.
     pub(super) fn converge_under_load(&mut self) -> Result<(), RunError> {
+        if !self.knobs.options.is_on(&EARLY_APPENDS) {
+            self.world.checks.exemptions.count(Exemption::ReorderedAppends);
+            self.world.set_links(LinkFaults { in_order: true, ..*self.world.network.faults() });
+        }
         // No follower gains on a load that saturates its equals. The clients' retries cannot be throttled, so a run with
         // tight limits replaces the clients by writes that use a fixed share of its capacity.
         let interval = self.entry_time() * CAPACITY_PER_LOAD;
