@@ -39,6 +39,8 @@ pub struct Kit<R: Rules> {
     election: Election,
     proposals: Proposals,
     links: BTreeMap<NodeId, Link<Item<R::Message>>>,
+    // The messages for the rules that did not fit into their step.
+    inbox: VecDeque<(NodeId, R::Message)>,
     catch_up: CatchUp,
     reads: QuorumReads,
     stall: StallTimer,
@@ -74,7 +76,9 @@ impl<R: Rules> Protocol for Kit<R> {
     }
 
     fn step(&mut self, now: MonoTime, input: ProtocolInput<Self::Message>) {
-        self.cx.now = self.cx.now.max(now);
+        if now > self.cx.now {
+            (self.cx.now, self.cx.slots.stored_in_step) = (now, 0);
+        }
         match input {
             ProtocolInput::Clock { log_time } => return self.proposals.log_time = log_time,
             ProtocolInput::DiskStalled { is_stalled } => return self.election.is_disk_stalled = is_stalled,
@@ -203,6 +207,9 @@ impl<R: Rules> Kit<R> {
         let count = self.unsynced.partition_point(|(id, _)| *id <= write);
         let was_behind = self.is_disk_behind();
         self.unsynced_bytes -= self.unsynced.drain(..count).map(|(_, bytes)| bytes).sum::<usize>();
+        if self.unsynced.is_empty() {
+            self.cx.slots.stored_in_step = 0;
+        }
         if was_behind && self.catch_up.is_far_behind {
             self.fetch();
         }

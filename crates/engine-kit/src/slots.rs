@@ -20,6 +20,8 @@ pub(crate) struct Slots {
     pub(crate) last_command: LogIndex,
     /// The last slot that is known to hold or to await a command at any node.
     pub(crate) awaited: LogIndex,
+    /// The number of entries that were stored in the current step.
+    pub(crate) stored_in_step: usize,
     // The decisions that have overtaken their values.
     early: BTreeMap<LogIndex, ValueId>,
     era: Era,
@@ -88,6 +90,7 @@ impl Slots {
     fn store(&mut self, vote: Vote, ballot: Ballot) {
         let ballot = Ballot::new(self.era.first_ballot().round + ballot.round, ballot.node);
         let (log_time, payload) = (vote.value.log_time, Payload::clone(&vote.value.payload));
+        self.stored_in_step += 1;
         self.writer.put(Arc::new(Entry { index: vote.slot, ballot, log_time, payload }));
         self.insert(vote);
     }
@@ -122,6 +125,10 @@ impl Slots {
     /// Removes all slots above the commit index, also from the disk.
     pub(crate) fn clear(&mut self) {
         self.writer.remove_from(self.commit.next());
-        *self = Slots { writer: std::mem::take(&mut self.writer), ..Slots::new(self.commit, self.era) };
+        *self = Slots {
+            writer: std::mem::take(&mut self.writer),
+            stored_in_step: self.stored_in_step,
+            ..Slots::new(self.commit, self.era)
+        };
     }
 }

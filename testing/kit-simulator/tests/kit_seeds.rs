@@ -37,6 +37,21 @@ fn each_protocol_switches_with_raft() {
     assert_seeds_pass("--switch --seeds 1..3", "StopSigns applied");
 }
 
+fn assert_switching_seed_passes(engine: &str, seed: u64) {
+    let (code, output) = run(&format!("--engine {engine} --switch --seed {seed}"));
+    assert_eq!(code, 0, "{output}");
+}
+
+#[test]
+fn a_coordinator_keeps_its_role_while_it_recovers_thousands_of_slots() {
+    assert_switching_seed_passes("fast", 500_186);
+}
+
+#[test]
+fn a_request_belongs_to_the_era_in_which_its_node_has_restarted() {
+    assert_switching_seed_passes("fast", 500_433);
+}
+
 #[test]
 fn an_unknown_engine_is_rejected_with_the_list_of_engines() {
     let (code, output) = run("--engine zab");

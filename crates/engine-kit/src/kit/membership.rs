@@ -75,7 +75,7 @@ impl<R: Rules> Kit<R> {
         cx.slots.clear();
         cx.voters = applied.latest.all_voters().collect();
         *cx.state_mut() = R::State::default();
-        (self.rules, cx.held, cx.ready, self.links, self.loading) = Default::default();
+        (self.rules, cx.held, cx.ready, self.links, self.inbox, self.loading) = Default::default();
         self.members = Members::new(applied, cx.slots.writer.next_write());
         self.output.connected_peers = Some(self.members.connected.clone());
         self.proposals.retry_all();

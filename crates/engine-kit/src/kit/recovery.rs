@@ -80,6 +80,7 @@ impl<R: Rules> Kit<R> {
             election,
             proposals: Default::default(),
             links: Default::default(),
+            inbox: Default::default(),
             catch_up: Default::default(),
             reads: Default::default(),
             stall: Default::default(),

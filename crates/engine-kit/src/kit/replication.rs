@@ -9,12 +9,25 @@ use consensus_api::{LogIndex, NodeId, Payload};
 
 use super::Kit;
 use crate::context::Rules;
-use crate::link::Link;
+use crate::link::{Link, QUEUED_MAX};
 use crate::message::{Body, Frame, Heartbeat, Item};
+
+/// The rules get no further messages in a step that has stored this many entries. A coordinator that recovered thousands of
+/// slots at once would miss its heartbeats, and so would each of its successors. The next step begins when the clock advances
+/// or the disk is idle.
+const STEP_ENTRIES_MAX: usize = 256;
 
 impl<R: Rules> Kit<R> {
     /// Runs the rules until this node has no further message for itself, and queues the messages for its peers.
     pub(super) fn run_rules(&mut self) {
+        if self.has_stopped {
+            self.inbox.clear();
+        }
+        while self.cx.slots.stored_in_step < STEP_ENTRIES_MAX
+            && let Some((from, message)) = self.inbox.pop_front()
+        {
+            self.rules.receive(&mut self.cx, from, message);
+        }
         loop {
             self.advance_commit();
             self.dispatch_proposals();
@@ -26,13 +39,17 @@ impl<R: Rules> Kit<R> {
             }
             let mut outgoing = Vec::new();
             while let Some((to, message)) = self.cx.ready.pop_front() {
-                if to == self.cx.me() {
-                    self.rules.receive(&mut self.cx, to, message)
-                } else {
-                    outgoing.push((to, message))
-                }
+                if to == self.cx.me() { self.deliver(to, message) } else { outgoing.push((to, message)) }
             }
             outgoing.into_iter().for_each(|(to, message)| self.queue(to, Item::Rules(message)));
+        }
+    }
+
+    fn deliver(&mut self, from: NodeId, message: R::Message) {
+        if self.inbox.is_empty() && self.cx.slots.stored_in_step < STEP_ENTRIES_MAX {
+            self.rules.receive(&mut self.cx, from, message);
+        } else if self.inbox.len() < QUEUED_MAX {
+            self.inbox.push_back((from, message));
         }
     }
 
@@ -113,17 +130,18 @@ impl<R: Rules> Kit<R> {
         }
         for item in items {
             match item {
-                Item::Rules(message) => self.rules.receive(&mut self.cx, from, message),
+                Item::Rules(message) => self.deliver(from, message),
                 Item::Forward(value) => self.on_forward(value),
             }
         }
     }
 
     /// Returns whether the link to a peer, or for this node its disk, has been delaying messages for half an election timeout.
+    /// This node is also busy while messages wait for a later step.
     pub(super) fn is_busy(&self, node: NodeId) -> bool {
         let (now, wait) = (self.cx.now, self.cx.config.timing.election_timeout / 2);
         if node == self.cx.me() {
-            return !self.unsynced.is_empty() && self.disk.recent_latency(now) > wait;
+            return !self.inbox.is_empty() || !self.unsynced.is_empty() && self.disk.recent_latency(now) > wait;
         }
         self.links.get(&node).is_some_and(|link| link.is_busy_since(now - wait))
     }
