@@ -36,10 +36,18 @@ const TIMEOUTS_MAX: u32 = 20;
 impl Run {
     /// Waits until all members are current. The clients must still be running.
     pub(super) fn converge_under_load(&mut self) -> Result<(), RunError> {
-        if !self.knobs.options.is_on(&EARLY_APPENDS) {
-            self.world.checks.exemptions.count(Exemption::ReorderedAppends);
-            self.world.set_links(LinkFaults { in_order: true, ..*self.world.network.faults() });
+        let links = *self.world.network.faults();
+        if self.knobs.options.is_on(&EARLY_APPENDS) {
+            return self.wait_until_current();
         }
+        self.world.checks.exemptions.count(Exemption::ReorderedAppends);
+        self.world.set_links(LinkFaults { in_order: true, ..links });
+        self.wait_until_current()?;
+        self.world.set_links(links);
+        Ok(())
+    }
+
+    fn wait_until_current(&mut self) -> Result<(), RunError> {
         // No follower gains on a load that saturates its equals. The clients' retries cannot be throttled, so a run with
         // tight limits replaces the clients by writes that use a fixed share of its capacity.
         let interval = self.entry_time() * CAPACITY_PER_LOAD;
