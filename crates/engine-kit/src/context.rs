@@ -43,7 +43,7 @@ pub trait Rules: Default + Debug + Send + 'static {
     fn recover(&mut self, cx: &mut Context<Self>);
 
     /// Reacts to the time and to changes of the context. It runs after each batch of inputs, at least once per heartbeat
-    /// interval, and again until the node sends no more messages to itself.
+    /// interval, and again until the node sends no more messages to itself. Like all messages, those may arrive later.
     fn poll(&mut self, _cx: &mut Context<Self>) {}
 }
 

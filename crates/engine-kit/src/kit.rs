@@ -11,6 +11,7 @@ mod stall;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use consensus_api::{
     EngineConfig, EngineError, EngineInfo, EngineStatus, Leadership, LogIndex, LogRead, LogReadId, LogTime, Membership,
@@ -126,7 +127,8 @@ impl<R: Rules> Protocol for Kit<R> {
     }
 
     fn deadline(&self) -> MonoTime {
-        self.heartbeat_at.min(self.election.deadline())
+        let next_step = if self.inbox.is_empty() { MonoTime::NEVER } else { self.cx.now + Duration::from_micros(1) };
+        self.heartbeat_at.min(self.election.deadline()).min(next_step)
     }
 
     fn leadership(&self) -> Leadership {

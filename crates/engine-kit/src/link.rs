@@ -16,7 +16,7 @@ use serde::Serialize;
 
 use crate::message::Frame;
 
-/// The maximum number of messages that wait for one link or for the disk. Further messages are lost.
+/// The maximum number of messages that wait for one link, for the disk or for a later step. Further messages are lost.
 pub(crate) const QUEUED_MAX: usize = 1 << 18;
 /// A slot takes several messages, so packets, pages and windows have at least this size, whatever the limits say.
 const BATCH_BYTES_MIN: usize = 4096;

@@ -53,6 +53,11 @@ fn a_request_belongs_to_the_era_in_which_its_node_has_restarted() {
 }
 
 #[test]
+fn raft_without_early_appends_catches_up_over_ordered_links() {
+    assert_switching_seed_passes("plain", 500_160);
+}
+
+#[test]
 fn an_unknown_engine_is_rejected_with_the_list_of_engines() {
     let (code, output) = run("--engine zab");
     assert!(code == 2 && output.contains("one of: plain, mencius, fast, pigpaxos"), "{output}");

@@ -146,10 +146,11 @@ impl<R: Rules> Kit<R> {
         self.links.get(&node).is_some_and(|link| link.is_busy_since(now - wait))
     }
 
-    /// Returns whether a heartbeat has overtaken a packet that has still not arrived.
+    /// Returns whether a heartbeat has overtaken a packet that has still not reached the rules.
     pub(super) fn awaits_packet(&self) -> bool {
         let last_received = |node| self.links.get(&node).and_then(Link::last_received);
-        self.cx.peers.reachable(self.cx.now).any(|(node, peer)| peer.last.last_packet > last_received(node))
+        !self.inbox.is_empty()
+            || self.cx.peers.reachable(self.cx.now).any(|(node, peer)| peer.last.last_packet > last_received(node))
     }
 
     /// Returns whether too many entries wait for the disk. The node then neither proposes nor fetches.
