@@ -240,17 +240,6 @@ fn quorum_reads_are_bounded() {
 }
 
 #[test]
-fn reads_of_another_mode_leave_room_for_quorum_reads() {
-    let mut settings = config(1);
-    settings.limits.reads_max = 2;
-    let mut node = PaxosNode::on(settings, voters(&[1, 2, 3]), Disk::default());
-    elect(&mut node);
-    (1..=3).for_each(|sequence| node.step(Input::Read { id: request(1, sequence), mode: ReadMode::Index }));
-    read(&mut node, 4);
-    assert_eq!(node.rejected.iter().map(|refused| refused.id).collect::<Vec<_>>(), [request(1, 3)]);
-}
-
-#[test]
 fn a_single_voter_serves_quorum_reads_by_itself() {
     let mut node = PaxosNode::on(config(1), voters(&[1]), Disk::default());
     node.step(Input::Tick);

@@ -37,27 +37,28 @@ pub(super) struct ReadBatches {
     delegated_at: Option<MonoTime>,
     // The indexes that the leader has found for reads in the batches.
     delegated: BTreeMap<RequestId, LogIndex>,
-    // The ids in all batches.
+    // The ids in all batches, with their requested modes.
     ids: BTreeMap<RequestId, ReadMode>,
-    // The number of these ids for each node and mode that has any.
+    // The number of these ids for each node and requested mode that has any.
     counts: BTreeMap<(NodeId, ReadMode), usize>,
 }
 
 impl ReadBatches {
-    /// Adds a read. A duplicate of a waiting read is ignored, since both get the same response.
+    /// Adds a read that the protocol serves in `mode`. A duplicate of a waiting read is ignored, since both get the same
+    /// response.
     ///
-    /// The limit is for each node and mode, so that neither can starve another: reads that wait for a slow leader must
-    /// leave room for quorum reads.
-    fn push(&mut self, id: RequestId, mode: ReadMode, reads_max: usize) -> Result<(), Rejection> {
+    /// The limit is for each node and requested mode, so that neither can starve another. That also holds where a protocol
+    /// serves two modes alike.
+    fn push(&mut self, id: RequestId, requested: ReadMode, mode: ReadMode, reads_max: usize) -> Result<(), Rejection> {
         if self.ids.contains_key(&id) {
             return Ok(());
         }
-        let count = self.counts.entry((id.origin, mode)).or_default();
+        let count = self.counts.entry((id.origin, requested)).or_default();
         if *count >= reads_max {
             return Err(Rejection::Busy);
         }
         *count += 1;
-        self.ids.insert(id, mode);
+        self.ids.insert(id, requested);
         self.waiting.entry(mode).or_default().push(id);
         Ok(())
     }
@@ -185,25 +186,25 @@ impl ReadBatches {
 }
 
 impl<P: Protocol> ProtocolEngine<P> {
-    pub(super) fn on_read(&mut self, id: RequestId, mode: ReadMode) {
-        if mode == ReadMode::Log {
+    pub(super) fn on_read(&mut self, id: RequestId, requested: ReadMode) {
+        if requested == ReadMode::Log {
             return self.on_propose(id, Data::default());
         }
         self.observe_time();
-        let Some(mode) = self.protocol.read_mode(mode) else {
-            return self.reject_if_failed(id, Err(unsupported(mode)));
+        let Some(mode) = self.protocol.read_mode(requested) else {
+            return self.reject_if_failed(id, Err(unsupported(requested)));
         };
         let outcome = match self.leadership.leader {
-            _ if mode == ReadMode::Quorum => self.push_quorum_read(id),
+            _ if mode == ReadMode::Quorum => self.push_quorum_read(id, requested),
             None => Err(Rejection::NoLeader),
-            Some(leader) if leader == self.config.node => self.push_read(id, mode),
+            Some(leader) if leader == self.config.node => self.push_read(id, requested),
             Some(_) => self.forward_read(id, mode),
         };
         self.reject_if_failed(id, outcome);
     }
 
-    fn push_quorum_read(&mut self, id: RequestId) -> Result<(), Rejection> {
-        self.push_read(id, ReadMode::Quorum)?;
+    fn push_quorum_read(&mut self, id: RequestId, requested: ReadMode) -> Result<(), Rejection> {
+        self.push_read(id, requested)?;
         if self.reads.delegated_at.is_some() {
             self.delegate_reads(vec![id]);
         }
@@ -225,9 +226,9 @@ impl<P: Protocol> ProtocolEngine<P> {
         self.forward_queue.read(id, mode, self.config.limits.reads_max)
     }
 
-    pub(super) fn push_read(&mut self, id: RequestId, mode: ReadMode) -> Result<(), Rejection> {
-        let mode = self.protocol.read_mode(mode).ok_or_else(|| unsupported(mode))?;
-        self.reads.push(id, mode, self.config.limits.reads_max)
+    pub(super) fn push_read(&mut self, id: RequestId, requested: ReadMode) -> Result<(), Rejection> {
+        let mode = self.protocol.read_mode(requested).ok_or_else(|| unsupported(requested))?;
+        self.reads.push(id, requested, mode, self.config.limits.reads_max)
     }
 
     /// Sends each read in these batches its read index.

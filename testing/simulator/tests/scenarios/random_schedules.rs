@@ -125,6 +125,11 @@ fn a_hedged_command_that_loses_its_slot_keeps_its_place_in_the_queue() {
     check_quepaxa_seeds(&[408_850]);
 }
 
+#[test]
+fn index_reads_that_are_served_as_quorum_reads_do_not_starve_those() {
+    check_quepaxa_seeds(&[407_911]);
+}
+
 fn check_raft_and_paxos_seeds(seeds: &[u64]) {
     for case in seeds.iter().copied().map(Case::of_seed) {
         run_case::<Raft>(&case).and(run_case::<MultiPaxos>(&case)).unwrap_or_else(|failure| panic!("{failure}"));
