@@ -2,6 +2,7 @@
 
 mod catch_up;
 mod election;
+mod inbox;
 mod membership;
 mod proposals;
 mod reads;
@@ -23,6 +24,7 @@ use engine_core::quorum_reads::QuorumReads;
 
 use self::catch_up::CatchUp;
 use self::election::Election;
+use self::inbox::Inbox;
 use self::membership::Members;
 use self::proposals::Proposals;
 use self::stall::StallTimer;
@@ -40,8 +42,7 @@ pub struct Kit<R: Rules> {
     election: Election,
     proposals: Proposals,
     links: BTreeMap<NodeId, Link<Item<R::Message>>>,
-    // The messages for the rules that did not fit into their step.
-    inbox: VecDeque<(NodeId, R::Message)>,
+    inbox: Inbox<R::Message>,
     catch_up: CatchUp,
     reads: QuorumReads,
     stall: StallTimer,

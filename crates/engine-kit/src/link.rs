@@ -28,6 +28,10 @@ pub(crate) fn batch_bytes_max(limits: &Limits) -> usize {
     limits.message_bytes_max.max(BATCH_BYTES_MIN)
 }
 
+pub(crate) fn size_bytes(message: &impl Serialize) -> usize {
+    codec::encoded_bytes(message).unwrap_or_else(|error| panic!("cannot encode a message: {error}"))
+}
+
 #[derive(Debug)]
 struct Queued<T> {
     item: T,
@@ -68,7 +72,7 @@ impl<T: Clone + Serialize> Link<T> {
 
     /// Queues a message. `last_slot` is the slot of the last command that this node knows.
     pub(crate) fn push(&mut self, item: T, last_slot: LogIndex, now: MonoTime) {
-        let bytes = codec::encoded_bytes(&item).unwrap_or_else(|error| panic!("cannot encode a message: {error}"));
+        let bytes = size_bytes(&item);
         if self.queue.len() < QUEUED_MAX {
             self.queue.push_back(Queued { item, bytes, last_slot, since: now });
         }

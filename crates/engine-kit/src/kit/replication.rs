@@ -9,7 +9,7 @@ use consensus_api::{LogIndex, NodeId, Payload};
 
 use super::Kit;
 use crate::context::Rules;
-use crate::link::{Link, QUEUED_MAX};
+use crate::link::Link;
 use crate::message::{Body, Frame, Heartbeat, Item};
 
 /// The rules get no further messages in a step that has stored this many entries. A coordinator that recovered thousands of
@@ -21,10 +21,10 @@ impl<R: Rules> Kit<R> {
     /// Runs the rules until this node has no further message for itself, and queues the messages for its peers.
     pub(super) fn run_rules(&mut self) {
         if self.has_stopped {
-            self.inbox.clear();
+            self.inbox = Default::default();
         }
         while self.cx.slots.stored_in_step < STEP_ENTRIES_MAX
-            && let Some((from, message)) = self.inbox.pop_front()
+            && let Some((from, message)) = self.inbox.pop()
         {
             self.rules.receive(&mut self.cx, from, message);
         }
@@ -48,8 +48,8 @@ impl<R: Rules> Kit<R> {
     fn deliver(&mut self, from: NodeId, message: R::Message) {
         if self.inbox.is_empty() && self.cx.slots.stored_in_step < STEP_ENTRIES_MAX {
             self.rules.receive(&mut self.cx, from, message);
-        } else if self.inbox.len() < QUEUED_MAX {
-            self.inbox.push_back((from, message));
+        } else {
+            self.inbox.push(from, message);
         }
     }
 
