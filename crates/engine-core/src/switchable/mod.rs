@@ -23,7 +23,7 @@ use consensus_api::{
     AppliedMembership, Ballot, EngineConfig, EngineError, EngineInfo, EngineName, EngineSet, EngineStatus, Era,
     Leadership, LogId, LogIndex, LogTime, Membership, MonoTime, NodeId, Payload, Protocol, ProtocolInput,
     ProtocolOutput, ReadMode, Recovered, Rejection, RequestId, Role, Rollback, SharedEntry, Write, WriteId,
-    WriteQuorum, decode_ballot,
+    WriteQuorum, decode_ballot, encode_ballot,
 };
 
 use self::catch_up::{CatchUp, LaggingPeers};
@@ -296,14 +296,17 @@ impl<A: Protocol, B: Protocol, C: Protocol> Switchable<A, B, C> {
         let void_from = base.index.next();
         self.log.written(Some(void_from), &Default::default());
         let recovered = self.log.empty_after(base);
+        let base_round = recovered.base.ballot.round;
+        self.output.connected_peers = Some(recovered.membership.latest.clone());
+        self.running.replace(&self.config, recovered, self.now);
+        // A protocol whose leaders' ballots are unrelated to those of its entries may start below the round of `base`.
+        let round = base_round.min(self.leadership().ballot.round);
         self.output.write = Some(Write {
-            hard_state: recovered.log.hard_state.clone(),
+            hard_state: Some(encode_ballot(Ballot::new(round, NodeId::NONE))),
             remove_from: Some(write.remove_from.map_or(void_from, |from| from.min(void_from))),
             commit: Some(base.index),
             ..write
         });
-        self.output.connected_peers = Some(recovered.membership.latest.clone());
-        self.running.replace(&self.config, recovered, self.now);
         (self.sealed_in, self.catch_up) = (None, None);
         if let Some((from, message)) = self.deferred.take() {
             self.step(self.now, ProtocolInput::Message { from, message });

@@ -4,8 +4,8 @@
 //! node that fell back behind that change would show votes of the new configuration to the old voters.
 
 use consensus_api::{
-    EngineConfig, EngineError, HardState, LogIndex, MonoTime, ProtocolOutput, Recovered, SeededRandom, SharedEntry,
-    WriteId, codec, decode_ballot,
+    Ballot, EngineConfig, EngineError, HardState, LogIndex, MonoTime, ProtocolOutput, Recovered, SeededRandom,
+    SharedEntry, WriteId, codec, decode_ballot,
 };
 
 use super::Kit;
@@ -28,11 +28,14 @@ impl<R: Rules> Kit<R> {
 
     pub(super) fn from_disk(config: EngineConfig, recovered: Recovered, now: MonoTime) -> Result<Self, EngineError> {
         let Recovered { base, applied, mut membership, log, .. } = recovered;
-        let ballot = decode_ballot(log.hard_state.as_deref())?.max(membership.era.first_ballot());
         let stored =
             log.hard_state.as_deref().and_then(HardState::extension).map(codec::decode::<(LogIndex, R::State)>);
         let (since, state) =
             stored.transpose().map_err(|error| EngineError::HardState { reason: error.to_string() })?.unzip();
+        // A node that enters an era by a snapshot gets the round of an entry, which the rules have chosen. As a coordinator's
+        // round, it could depose a healthy coordinator.
+        let ballot = if state.is_some() { decode_ballot(log.hard_state.as_deref())? } else { Ballot::ZERO };
+        let ballot = ballot.max(membership.era.first_ballot());
 
         let commit = applied.index.max(log.commit).max(since.unwrap_or_default());
         let hole = log.ballots.first_hole(applied.index.next());
