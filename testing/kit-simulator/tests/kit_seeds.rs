@@ -53,6 +53,21 @@ fn a_request_belongs_to_the_era_in_which_its_node_has_restarted() {
 }
 
 #[test]
+fn one_step_may_elect_a_voter_and_commit_its_removal() {
+    assert_switching_seed_passes("fast", 600_566);
+}
+
+#[test]
+fn a_node_that_enters_an_era_by_a_snapshot_does_not_depose_the_coordinator() {
+    assert_switching_seed_passes("fast", 601_286);
+}
+
+#[test]
+fn a_restart_may_void_entries_in_an_era_that_begins_above_the_snapshot() {
+    assert_switching_seed_passes("pigpaxos", 600_702);
+}
+
+#[test]
 fn raft_without_early_appends_catches_up_over_ordered_links() {
     assert_switching_seed_passes("plain", 500_160);
 }

@@ -297,7 +297,7 @@ impl Checks {
         }
         // The entries of an era that the tables have left are void. In the general family, that may also hold for the
         // entries behind a membership change, and only the engine knows to which configuration they belong.
-        let may_be_void = status.ballot.era() > era || self.families.is_general(base.ballot.era());
+        let may_be_void = status.ballot.era() > era || self.families.is_general(era);
         if is_hidden || may_be_void { Ok(()) } else { self.installation.log_after_install(node, &log) }
     }
 

@@ -45,6 +45,8 @@ pub(crate) struct Configurations {
     /// The voters of any configuration, chosen or not.
     voters: BTreeSet<NodeId>,
     last_led: BTreeMap<NodeId, Ballot>,
+    /// The commit index of each node after its previous step.
+    last_commit: BTreeMap<NodeId, LogIndex>,
     /// Whether commits, rather than disks, determine what is chosen. A configuration may then stay in force until its
     /// successor is committed.
     pub(super) follows_commits: bool,
@@ -85,6 +87,7 @@ impl Configurations {
             members: BTreeSet::new(),
             voters: BTreeSet::new(),
             last_led: BTreeMap::new(),
+            last_commit: BTreeMap::new(),
             follows_commits: false,
             write_quorum: WriteQuorum::Majority,
             engines: None,
@@ -316,6 +319,7 @@ impl Configurations {
         let above = above.filter_map(|entry| Some((entry.index, config_of(entry)?.clone())));
         self.logs.insert(node, table_config(state).chain(above).collect());
         self.last_led.remove(&node);
+        self.last_commit.remove(&node);
     }
 
     pub(super) fn installed(&mut self, node: NodeId, state: &AppliedState) {
@@ -357,6 +361,7 @@ impl Configurations {
                 "node {node} uses {found:?} at commit index {commit}, but {expected:?} is in force"
             );
         }
+        let commit_before = self.last_commit.insert(node, commit).unwrap_or(commit);
         if status.role != Role::Leader || self.last_led.insert(node, status.ballot) == Some(status.ballot) {
             return Ok(());
         }
@@ -366,7 +371,8 @@ impl Configurations {
         }
         let may_lead =
             if self.families.is_raft(era) { self.may_campaign(node, commit) } else { self.votes_soon(node, commit) };
-        if may_lead {
+        // If commits need no leader, one step can elect a voter and then commit its removal.
+        if may_lead || self.families.is_general(era) && self.votes_soon(node, commit_before) {
             return Ok(());
         }
         violated!("membership", "node {node} is elected but is not a voter in {:?}", status.membership)
