@@ -54,6 +54,7 @@ pub(crate) enum Figure {
     EngineBusyShare,
     BackupShare,
     InstallMemoryRatio,
+    OfferedPerS,
 }
 
 /// The values of a figure that are better.
@@ -127,6 +128,7 @@ impl Figure {
         use Direction::{Higher, Lower, Neither};
         match self {
             Figure::ThroughputPerS => ("throughput", Unit::Rate, Higher),
+            Figure::OfferedPerS => ("offered load", Unit::Rate, Neither),
             Figure::MeanUs => ("mean latency", Unit::Time, Lower),
             Figure::P50Us => ("median latency", Unit::Time, Lower),
             Figure::P99Us => ("p99 latency", Unit::Time, Lower),

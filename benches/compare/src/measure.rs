@@ -20,6 +20,7 @@ mod leader_cpu;
 mod load;
 mod load_figures;
 mod metrics;
+mod offered_load;
 mod open_tail;
 mod operator;
 mod ranges;

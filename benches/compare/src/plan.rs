@@ -5,6 +5,7 @@
 //! results store too, describe exactly what is measured.
 
 mod case;
+mod cloud_regions;
 mod event;
 mod expand;
 mod own_load;
@@ -24,6 +25,7 @@ pub(crate) use scenario::{OpenTail, Protocol};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::case::Case;
+pub(crate) use self::cloud_regions::SOURCE as CLOUD_REGIONS_SOURCE;
 pub(crate) use self::own_load::{Kubernetes, Ranges, Storage};
 use crate::estimate;
 use crate::figure::Figure;
@@ -277,6 +279,11 @@ impl Plan {
     /// Returns the cases that are not derived from another.
     pub(crate) fn measured_cases(&self) -> impl DoubleEndedIterator<Item = &Case> {
         self.cases.iter().filter(|case| case.derived.is_none())
+    }
+
+    /// Returns the case of each region with clients in a measured case.
+    pub(crate) fn derived_cases<'a>(&'a self, of: &'a Case) -> impl Iterator<Item = &'a Case> {
+        self.cases.iter().filter(|case| case.derived.as_ref().is_some_and(|derived| derived.case == of.name))
     }
 
     pub(crate) fn needs_apiserver(&self) -> bool {

@@ -6,6 +6,7 @@
 //!            ├─ sentences ── words        what a plan found, in three sentences
 //!            ├─ calibration               a simulation beside a real run
 //!            ├─ plots ────── svg, axis
+//!            ├─ regions ──── plots        the latencies beside their lower bound
 //!            ├─ leader                    the leader's CPU time, and the ceiling of a larger node
 //!            └─ tables ───── words
 //! ```
@@ -16,6 +17,7 @@ mod calibration;
 mod document;
 mod leader;
 mod plots;
+mod regions;
 mod section;
 mod sentences;
 mod svg;

@@ -319,3 +319,16 @@ fn results_of_an_earlier_format_are_rejected_with_both_formats() {
     let error = Results::fetch(&file.path().to_string_lossy()).unwrap_err().to_string();
     assert!(error.contains("it has format 3, and this build reads format 5; give --against"), "{error}");
 }
+
+#[test]
+fn a_plan_with_regions_shows_the_lower_bound_and_the_source_of_its_round_trips() {
+    let plan =
+        "subjects = ['raft']\nfigures = ['put_p50_us']\ndefaults.regions = ['us-east-1', 'eu-west-1', 'ca-central-1']";
+    let (directory, page) = page(&results(plan, 2, |_, _, _| [(Figure::PutP50Us, 100_700.0)].into()), None);
+    // The nearest majorities are 15.1, 70.5 and 15.1 ms away.
+    for part in ["33.6 ms", "3.00 × the bound", "5 June 2020"] {
+        assert!(page.contains(part), "{part}: {page}");
+    }
+    let plot = fs::read_to_string(directory.path().join("plots/plan-regions-put_p50_us.svg")).unwrap();
+    assert!(plot.contains("nearest majority") && plot.contains("clients in eu-west-1"), "{plot}");
+}

@@ -1,7 +1,7 @@
 //! Runs `kv-service bench` for a point, and reads its report.
 //!
-//! With several generators, each gets a share of the clients or of the rate, and keys of its own. So every history is
-//! recorded on one machine, with one clock.
+//! The generator of a region has all the clients and the rate of the case, and the generators of several hosts share them.
+//! Each generator has keys of its own, so every history is recorded on one machine, with one clock.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::hosts::{HISTORY_FILE, HistoryCheck, Host, Request, Start};
 use crate::plan::{Case, Protocol};
 use crate::results::{INTERVAL_MS, Interval};
 
-const CLIENTS_DEFAULT: u64 = 64;
+pub(super) const CLIENTS_DEFAULT: u64 = 64;
 /// The puts in flight while a store is aged.
 const AGING_CLIENTS: u64 = 1024;
 /// The connections over which etcd is aged. It serves a single connection with few cores.
@@ -24,6 +24,9 @@ const AGING_ETCD_CONNECTIONS: u64 = 32;
 /// The fields of `kv-service bench --json` that the figures need.
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct Report {
+    pub clients: u64,
+    /// The rate of an open loop.
+    pub rate_target_per_s: Option<f64>,
     /// The successful operations that ended within the window.
     pub completed: u64,
     /// The operations that were due within the window, and did not start.
@@ -41,6 +44,13 @@ pub(super) struct Report {
     #[serde(default)]
     pub timeline: Vec<Interval>,
     pub wrong_response: Option<String>,
+}
+
+impl Report {
+    /// Returns the number of operations that began within the window, whatever their outcome.
+    pub(super) fn started(&self) -> u64 {
+        self.histograms.values().flatten().map(|(_, count)| count).chain(self.failed_kinds.values()).sum()
+    }
 }
 
 /// The field of `kv-service bench --json` that aging needs.
@@ -210,7 +220,8 @@ fn has_history(case: &Case) -> bool {
 
 /// Returns the flags that describe the load of generator `number` of `count`.
 pub(super) fn load_flags(case: &Case, number: u64, count: u64, seed: u64) -> Vec<String> {
-    let share = |total: u64| share(total, number, count).to_string();
+    let is_shared = case.client_regions().is_empty();
+    let share = |total: u64| if is_shared { share(total, number, count) } else { total }.to_string();
     let values = [
         ("watchers", case.watchers.map(share)),
         ("clients", case.watchers.is_none().then(|| share(case.clients.unwrap_or(CLIENTS_DEFAULT)))),

@@ -18,7 +18,7 @@ use super::cluster::Cluster;
 use super::generator::Generators;
 use super::load_figures::summarize;
 use super::metrics::{Metrics, growth};
-use super::{event, leader_cpu};
+use super::{event, leader_cpu, offered_load};
 use crate::figure::{Figure, Figures};
 use crate::hosts::Usage;
 use crate::plan::Case;
@@ -47,7 +47,9 @@ pub(super) async fn measure(cluster: &mut Cluster<'_>) -> Result<Point, BoxError
         check_leader(cluster).await?;
     }
     cluster.heal()?;
-    let mut point = summarize(case, &generators.finish().await?)?;
+    let reports = generators.finish().await?;
+    offered_load::check(case, &reports)?;
+    let mut point = summarize(case, &reports)?;
     cluster.check_running().await?;
     // The costs of the remaining nodes are not those of the cluster.
     let operations = Some(point.figures[&Figure::Operations]).filter(|count| *count > 0.0 && !has_killed);

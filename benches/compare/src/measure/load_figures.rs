@@ -41,6 +41,8 @@ fn summarize_together(case: &Case, reports: &[Report]) -> Point {
     let mut figures = latency_figures(case, reports, &histograms, failed);
     let cpu_us = reports.iter().map(|report| report.cpu_s * 1e6).sum::<f64>();
     figures.extend((operations > 0.0).then_some((Figure::GeneratorCpuPerOperationUs, cpu_us / operations)));
+    let offered_per_s = sum(Report::started) as f64 * 1000.0 / case.window_ms as f64;
+    figures.extend(case.watchers.is_none().then_some((Figure::OfferedPerS, offered_per_s)));
     figures.extend([
         (Figure::ThroughputPerS, operations * 1000.0 / case.window_ms as f64),
         (Figure::Operations, operations),
@@ -68,7 +70,7 @@ fn latency_figures(case: &Case, reports: &[Report], histograms: &BTreeMap<String
     let mut all = Histogram::new();
     add(&mut all, histograms.values().flatten().map(|(us, count)| (*us, *count)).chain([(timeout_us, failed)]));
     let not_started: u64 = reports.iter().map(|report| report.not_started).sum();
-    let started = all.values().sum::<u64>() - not_started;
+    let started: u64 = reports.iter().map(Report::started).sum();
     let [puts, gets] = ["put", "get"].map(|kind| {
         let mut histogram = histograms.get(kind).cloned().unwrap_or_default();
         add(&mut histogram, reports.iter().filter_map(|report| Some((timeout_us, *report.failed_kinds.get(kind)?))));
@@ -140,6 +142,7 @@ mod tests {
         let Point { figures, histograms, .. } = summarize(&case, &[puts(&[(5, 1)]), second]).unwrap();
         let shown = [Figure::ThroughputPerS, Figure::FailedOperations, Figure::P50Us, Figure::PutP99Us, Figure::MaxUs];
         assert_eq!(shown.map(|figure| figures[&figure]), [2.0, 1.0, 7.0, 3000.0, 3000.0]);
+        assert_eq!(figures[&Figure::OfferedPerS], 2.5);
         assert_eq!((&histograms["put"], figures.get(&Figure::GetP50Us)), (&Histogram::from([(5, 2), (7, 2)]), None));
         summarize(&case, &[puts(&[])]).unwrap_err();
     }

@@ -187,8 +187,7 @@ pub(super) fn name_points(
     if let Some(figures) = figures.filter(|_| prints) {
         eprintln!("  {}, {}: {figures}", case.name, subject.name);
     }
-    let derived = plan.cases.iter().filter(|it| it.derived.as_ref().is_some_and(|derived| derived.case == case.name));
-    let regions = derived.zip(std::mem::take(&mut point.regions));
+    let regions = plan.derived_cases(case).zip(std::mem::take(&mut point.regions));
     let named = [(case, point)].into_iter().chain(regions).map(|(case, mut point)| {
         point.figures.values_mut().for_each(|value| *value = (*value * 1e5).round() / 1e5);
         Point { subject: subject.name.clone(), case: case.name.clone(), ..point }

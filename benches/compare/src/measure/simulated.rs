@@ -13,7 +13,7 @@ use super::command_line::setting_flags;
 use super::load::{LEADERSHIP_MOVED, add_event_figures};
 use super::load_figures::summarize;
 use super::round::name_points;
-use super::{Violation, generator};
+use super::{Violation, generator, offered_load};
 use crate::figure::{Figure, Figures};
 use crate::plan::{Case, Plan, Subject};
 use crate::programs::Programs;
@@ -140,6 +140,7 @@ fn point_of(
         return Ok(Point { figures, ..Point::default() });
     }
     let reports: Vec<_> = reports.into_iter().map(serde_json::from_value).collect::<Result<_, _>>()?;
+    offered_load::check(case, &reports)?;
     let mut point = summarize(case, &reports)?;
     let further = [
         (Figure::WrittenEntries, written_entries),

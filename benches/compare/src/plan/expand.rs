@@ -4,6 +4,7 @@
 //!   subjects = ["raft"]           ──▶   { name = "raft", engine = "raft" }
 //!   no cases                      ──▶   one case
 //!   [defaults]                    ──▶   the fields that a case lacks
+//!   regions = ["us-east-1", …]    ──▶   one node in each region, with the measured round trips
 //!   regions, without nodes        ──▶   nodes = the number of nodes in the regions
 //!   sweep = { clients = [1, 8] }  ──▶   each case twice: "clients = 1" and "clients = 8"
 //! ```
@@ -12,6 +13,7 @@ use compare::BoxError;
 use toml::{Table, Value};
 
 use super::case::Swept;
+use super::cloud_regions;
 
 pub(super) fn expand(mut plan: Table) -> Result<Table, BoxError> {
     for subject in plan.get_mut("subjects").and_then(Value::as_array_mut).into_iter().flatten() {
@@ -29,7 +31,8 @@ pub(super) fn expand(mut plan: Table) -> Result<Table, BoxError> {
     }
     for case in &mut cases {
         *case = defaults.clone().into_iter().chain(case.clone()).collect();
-        if let Some(regions) = case.get("regions").and_then(Value::as_array).filter(|regions| !regions.is_empty()) {
+        if let Some(regions) = case.get_mut("regions").and_then(Value::as_array_mut).filter(|it| !it.is_empty()) {
+            expand_regions(regions)?;
             let nodes: usize = regions.iter().filter_map(|region| Some(region.get("nodes")?.as_array()?.len())).sum();
             case.entry("nodes").or_insert(i64::try_from(nodes)?.into());
         }
@@ -41,6 +44,23 @@ pub(super) fn expand(mut plan: Table) -> Result<Table, BoxError> {
     }
     plan.insert("cases".to_owned(), cases.into());
     Ok(plan)
+}
+
+/// Gives a region that is only a name the node with its position, and a region without round trips those of its name.
+fn expand_regions(regions: &mut [Value]) -> Result<(), BoxError> {
+    let name = |region: &Value| region.get("name").unwrap_or(region).as_str().unwrap_or_default().to_owned();
+    let names = Vec::from_iter(regions.iter().map(name));
+    let names = Vec::from_iter(names.iter().map(String::as_str));
+    for ((node, region), name) in (1_i64..).zip(regions).zip(&names) {
+        if region.is_str() {
+            let fields = [("name".to_owned(), region.clone()), ("nodes".to_owned(), vec![node].into())];
+            *region = Table::from_iter(fields).into();
+        }
+        if let Some(region) = region.as_table_mut().filter(|it| !it.contains_key("round_trips_ms")) {
+            region.insert("round_trips_ms".to_owned(), cloud_regions::round_trips_ms(name, &names)?.into());
+        }
+    }
+    Ok(())
 }
 
 /// Returns the parameter, whose parts are joined by dots, and its values.

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::Case;
 use super::case::Swept;
+use super::{Case, cloud_regions};
 
 /// The longest round trip, which is twice the longest delay of the relay.
 const ROUND_TRIP_MS_MAX: f64 = 120_000.0;
@@ -53,6 +53,24 @@ impl Case {
         let round_trip_ms =
             position(from).zip(position(to)).and_then(|(from, to)| self.regions[from].round_trips_ms.get(to));
         round_trip_ms.map_or(0, |ms| (ms * 500.0).round() as u64)
+    }
+
+    /// Returns the round trip from the clients of a derived case to the nearest majority of the founders, in microseconds.
+    pub(crate) fn nearest_majority_us(&self) -> Option<f64> {
+        let (_, from) = *self.client_regions().get(self.derived.as_ref()?.region)?;
+        let round_trip =
+            |to| if to == from { 0 } else { self.region_delay_us(from, to) + self.region_delay_us(to, from) };
+        let mut round_trips_us = Vec::from_iter((1..=self.nodes).map(round_trip));
+        round_trips_us.sort_unstable();
+        round_trips_us.get(round_trips_us.len() / 2).map(|us| *us as f64)
+    }
+
+    /// Returns whether the round trips are those of the [cloud regions](cloud_regions) with these names.
+    pub(crate) fn has_cloud_regions(&self) -> bool {
+        let names = Vec::from_iter(self.regions.iter().map(|region| region.name.as_str()));
+        let is_measured =
+            |it: &Region| cloud_regions::round_trips_ms(&it.name, &names).as_ref() == Ok(&it.round_trips_ms);
+        !names.is_empty() && self.regions.iter().all(is_measured)
     }
 
     pub(super) fn region_rules(&self) -> [(bool, &'static str); 5] {

@@ -122,12 +122,28 @@ fn regions_set_the_nodes_and_the_delays_and_each_has_a_derived_case_with_the_lea
 }
 
 #[test]
+fn named_cloud_regions_have_measured_round_trips_and_a_nearest_majority() {
+    let plan = parse("subjects = ['raft']\n[defaults]\nregions = ['eu-west-1', 'ca-central-1', 'ap-southeast-1']");
+    let case = plan.primary_case();
+    assert!(case.has_cloud_regions() && case.nodes == 3);
+    assert_eq!([(1, 2), (3, 1), (2, 3)].map(|(from, to)| delay_us(case, from, to)), [36_200, 93_300, 110_650]);
+    let bounds = Vec::from_iter(plan.derived_cases(case).filter_map(Case::nearest_majority_us));
+    assert_eq!(bounds, [72_400.0, 72_400.0, 186_600.0]);
+
+    let tables = "regions = [{ name = 'us-east-1', nodes = [1, 2] }, { name = 'us-east-2', nodes = [3] }]";
+    let plan = parse(&format!("subjects = ['raft']\n[defaults]\n{tables}"));
+    let bounds = Vec::from_iter(plan.cases.iter().filter_map(Case::nearest_majority_us));
+    assert_eq!(bounds, [300.0, 10_600.0]);
+}
+
+#[test]
 fn wrong_regions_are_rejected_with_the_remedy() {
     for (right, wrong, remedy) in [
         ("[3, 4]", "[2, 3]", "into one region"),
         ("[30, 1]", "[30]", "for every region"),
         ("[30, 1]", "[30, nan]", "for every region"),
         ("'B'", "'A'", "its own name"),
+        (", round_trips_ms = [30, 1]", "", "no round trips are known for \"B\""),
     ] {
         let plan = format!("subjects = ['raft']\n[defaults]\n{}", REGIONS.replace(right, wrong));
         let error = Plan::parse(&plan, &[]).unwrap_err().to_string();

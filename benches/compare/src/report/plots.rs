@@ -7,6 +7,7 @@
 //! | an event | throughput and p99 over time |
 //! | an event and many rounds | the distribution of the time without service |
 //! | a tradeoff | one figure against another, along a sweep |
+//! | clients in several regions | the median put and get of each region, beside the lower bound |
 //! | anything else | each figure as a dot with its interval |
 
 use compare::units::Unit;
@@ -23,6 +24,8 @@ use crate::results::{Experiment, INTERVAL_MS, Interval, Point};
 
 /// The minimum number of rounds for a plot of their distribution.
 const DISTRIBUTION_ROUNDS_MIN: usize = 20;
+
+type Summaries<'a> = (&'a Case, Vec<Option<Summary>>);
 
 pub(super) struct Plots<'a> {
     /// The name of the plan.
@@ -149,12 +152,8 @@ impl Plots<'_> {
 
     /// Returns the plots of a figure. There are none if no case has the figure.
     pub(super) fn of_figure(&self, figure: Figure) -> Vec<Plot> {
-        let summaries = |case: &Case| -> Vec<Option<Summary>> {
-            self.subjects().iter().map(|(_, run, subject)| run.summary(figure, (subject, &case.name))).collect()
-        };
-        let mut cases: Vec<_> = self.plan().cases.iter().map(|case| (case, summaries(case))).collect();
-        cases.retain(|(_, summaries)| summaries.iter().any(Option::is_some));
-        let fits_line = |(case, summaries): &(&Case, Vec<Option<Summary>>)| {
+        let cases = self.summaries(figure, self.plan().cases.iter());
+        let fits_line = |(case, summaries): &Summaries<'_>| {
             case.swept.as_ref().is_some_and(|swept| swept.value.is_some())
                 && summaries.iter().flatten().all(|summary| matches!(summary, Summary::Mean(_)))
         };
@@ -163,8 +162,25 @@ impl Plots<'_> {
             2.. if cases.iter().all(fits_line) => {
                 self.series().enumerate().map(|(number, cases)| self.sweep(figure, cases, number)).collect()
             }
-            _ => vec![self.dots(figure, cases)],
+            _ => vec![self.dots(figure, cases, false)],
         }
+    }
+
+    /// Returns the plot of a figure in the regions of the primary case, or else of the first case that has regions.
+    pub(super) fn of_regions(&self, figure: Figure) -> Option<Plot> {
+        let (plan, primary) = (self.plan(), self.plan().primary_case());
+        let measured = primary.derived.as_ref().and_then(|derived| plan.case(&derived.case)).unwrap_or(primary);
+        let of_case = |case| Some(self.summaries(figure, plan.derived_cases(case))).filter(|it| !it.is_empty());
+        Some(self.dots(figure, [measured].into_iter().chain(plan.measured_cases()).find_map(of_case)?, true))
+    }
+
+    /// Returns those of the cases that have the figure, each with a summary for every subject.
+    fn summaries<'c>(&self, figure: Figure, cases: impl Iterator<Item = &'c Case>) -> Vec<Summaries<'c>> {
+        let subjects = self.subjects();
+        let of_case = |case: &'c Case| {
+            (case, Vec::from_iter(subjects.iter().map(|(_, run, subject)| run.summary(figure, (subject, &case.name)))))
+        };
+        cases.map(of_case).filter(|(_, summaries)| summaries.iter().any(Option::is_some)).collect()
     }
 
     fn sweep(&self, figure: Figure, cases: &[Case], number: usize) -> Plot {
@@ -183,7 +199,8 @@ impl Plots<'_> {
         self.plot(&figure.name(), number, title, |title| chart.draw(title))
     }
 
-    fn dots(&self, figure: Figure, cases: Vec<(&Case, Vec<Option<Summary>>)>) -> Plot {
+    /// With `shows_bound`, each case has a further dot for the round trip to its region's nearest majority.
+    fn dots(&self, figure: Figure, cases: Vec<Summaries<'_>>, shows_bound: bool) -> Plot {
         let mark = |summary| match summary {
             Summary::Mean(it) => {
                 it.interval.map_or(Mark::Dot([it.mean; 3]), |(low, high)| Mark::Dot([it.mean, low, high]))
@@ -191,9 +208,10 @@ impl Plots<'_> {
             Summary::Maxima(it) => Mark::Dot([it.median, it.min, it.max]),
             Summary::Unrecovered { .. } => Mark::Text("did not recover"),
         };
+        let bound = |case: &Case| shows_bound.then(|| case.nearest_majority_us().map(|us| Mark::Dot([us; 3])));
         let cases: Vec<(&str, Vec<Option<Mark>>)> = cases
             .into_iter()
-            .map(|(case, it)| (case.name.as_str(), it.into_iter().map(|it| it.map(mark)).collect()))
+            .map(|(case, it)| (case.name.as_str(), it.into_iter().map(|it| it.map(mark)).chain(bound(case)).collect()))
             .collect();
         // One wide interval must not squeeze all dots together, so it ends at the edge. A maximum is always shown.
         let extent = |mark: &Mark| match *mark {
@@ -204,8 +222,10 @@ impl Plots<'_> {
             if figure.is_maximum() { "median, minimum and maximum of the rounds" } else { "mean and 95 % interval" };
         let axis =
             Axis::fitting(meaning, figure.unit(), cases.iter().flat_map(|it| it.1.iter().flatten()).flat_map(extent));
-        let styles: Vec<Style> = self.subjects().into_iter().map(|subject| subject.0).collect();
-        self.plot(&figure.name(), 0, words::title(figure), |title| dot_chart(title, &axis, &styles, &cases))
+        let mut styles: Vec<Style> = self.subjects().into_iter().map(|subject| subject.0).collect();
+        styles.extend(shows_bound.then(|| Style { name: "nearest majority".to_owned(), colour: None, is_other: true }));
+        let kind = if shows_bound { format!("regions-{}", figure.name()) } else { figure.name() };
+        self.plot(&kind, 0, words::title(figure), |title| dot_chart(title, &axis, &styles, &cases))
     }
 
     /// A round without recovery counts as longer than all others, so its subject's line stays below 1.

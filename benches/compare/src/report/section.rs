@@ -5,7 +5,7 @@ use compare::units::{Unit, percent, ratio, whole};
 use super::document::{Document, Text};
 use super::plots::Plots;
 use super::sentences::{loads, sentences};
-use super::{answer, calibration, leader, tables, words};
+use super::{answer, calibration, leader, regions, tables, words};
 use crate::analysis::BUILT_IN_ENGINES;
 use crate::estimate::POWER;
 use crate::figure::Figure;
@@ -56,6 +56,7 @@ impl<'a> Section<'a> {
         if self.lacks_other {
             document.paragraph(Text::new("The other run lacks this plan, or has other subjects or cases in it."));
         }
+        regions::write(&plots, document);
         for figure in &plan.figures {
             document.details(&words::title(*figure), *figure == plan.primary_figure(), |document| {
                 document.plots(plots.of_figure(*figure));

@@ -168,6 +168,10 @@ fn regions_and_a_timeline_work_in_both_modes() {
         let far = |name| figure(&experiment, ("raft", "clients in far"), name);
         assert!(far("p50_us") >= 40e3 && far("operations") > 0.0, "{experiment}");
         assert!(far("pause_us") >= 400e3 && far("unknown_operations") <= far("failed_operations"), "{experiment}");
+        assert!(
+            far("offered_per_s") + far("failed_operations") / 5.0 >= 49.0,
+            "each region has the rate: {experiment}"
+        );
         assert!(figure(&experiment, ("raft", "clients in near"), "operations") > 0.0, "{experiment}");
     }
 }
