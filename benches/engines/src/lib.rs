@@ -23,7 +23,7 @@ use std::time::{Duration, SystemTime};
 use criterion::{Criterion, PlottingBackend};
 
 pub use self::encodable::Encodable;
-pub use self::subject::Subject;
+pub use self::subject::{Subject, Subjects};
 
 /// An error that is only printed.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;

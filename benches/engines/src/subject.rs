@@ -1,8 +1,10 @@
 //! [`Subject`]: an engine or a library as a value, so that the benches can loop over all of them.
 
 use std::any::Any;
+use std::hash::Hash;
 
-use consensus_api::{Engine, EngineConfig, MonoTime, Recovered};
+use consensus_api::{Engine, EngineConfig, MonoTime, Protocol, Recovered};
+use engine_core::{ProtocolEngine, Registry};
 
 use crate::cluster::{Cluster, hedges};
 use crate::encodable::Encodable;
@@ -86,6 +88,19 @@ impl Subject {
     /// Skips the bench `election`, for an engine that cannot replace its leader without a timeout.
     pub fn without_elections(self) -> Subject {
         Subject { elections: None, ..self }
+    }
+}
+
+/// The subjects of a run, to which a crate adds its protocols.
+#[derive(Debug, Default)]
+pub struct Subjects(pub Vec<Subject>);
+
+impl Registry for Subjects {
+    fn add<P: Protocol<Message: Clone + Eq + Hash + Sync>>(mut self) -> Subjects {
+        // An experiment need not hold the longest tail. If every node proposes, no failure of a leader leaves a tail open.
+        let subject = Subject::engine::<ProtocolEngine<P>>().with_open_entries_max(1_000);
+        self.0.push(if P::ENGINES[0].appends_at_any_node { subject.without_elections() } else { subject });
+        self
     }
 }
 

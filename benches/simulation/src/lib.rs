@@ -12,13 +12,28 @@ mod simulation;
 mod steps;
 
 use std::ffi::OsString;
+use std::hash::Hash;
 use std::io;
 use std::process::ExitCode;
 
+use consensus_api::Protocol;
+use engine_core::{ProtocolEngine, Registry, Switchable};
+use engine_raft::RaftProtocol;
 use scenario::{Failure, Scenario};
 
 /// The command that `compare` runs.
 const COMMAND: &str = "simulate";
+
+/// The engines of this process, for nodes and for plans. Clusters of a registered protocol can switch to Raft and back.
+#[derive(Clone, Copy, Debug)]
+pub struct ServiceEngines;
+
+impl Registry for ServiceEngines {
+    fn add<P: Protocol<Message: Clone + Eq + Hash + Sync>>(self) -> ServiceEngines {
+        kv_service::engines::add::<ProtocolEngine<Switchable<P, RaftProtocol>>>();
+        self
+    }
+}
 
 /// Works like [`kv_service::cli::run`], with the further command `simulate`. It reads a [`Scenario`] from standard input,
 /// and prints its outcome. It can run every engine that the program has [added](kv_service::engines::add).

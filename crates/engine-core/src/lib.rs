@@ -5,6 +5,7 @@
 //! the rules by which a leader gives up its leadership.
 //! [`Switchable`] combines protocols, so that a running cluster can switch between them.
 //! A [`Variation`] changes a part of an existing protocol.
+//! A [`Registry`] gives a protocol to a tool.
 //!
 //! A protocol uses the other modules as it needs them:
 //!
@@ -34,11 +35,13 @@ pub mod protocol_engine;
 pub mod quorum_reads;
 pub mod reads;
 mod record_list;
+mod registry;
 pub mod sequential_log;
 pub mod switchable;
 pub mod variation;
 
 pub use election_guard::{CHECK_QUORUM, ElectionGuard, PRE_VOTE};
 pub use protocol_engine::{CRASH_HINTS, EngineMessage, ProtocolEngine, REPLACE_SLOW_LEADER, SLOW_DISK_HANDOVER};
+pub use registry::Registry;
 pub use switchable::Switchable;
 pub use variation::{Variation, Varied};

@@ -23,6 +23,7 @@ mod slots;
 mod value;
 
 pub use consensus_api::{Ballot, EngineInfo, EngineOption, LogIndex, MonoTime, NodeId, OptionKind};
+pub use engine_core::Registry;
 
 pub use self::context::{Context, Rules};
 pub use self::kit::Kit;

@@ -129,6 +129,8 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
         "kv-simulation",
         &[
             "consensus-api",
+            "engine-core",
+            "engine-raft",
             "kv-api",
             "kv-cli",
             "kv-relay",
@@ -146,8 +148,12 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
         &["consensus-api", "engine-core", "engine-raft", "engine-multipaxos", "engine-quepaxa", "simulator"],
         &["rocksdb", "quinn"],
     ),
-    ("engine-benches", &["consensus-api", "engine-multipaxos", "engine-quepaxa", "replica"], &["rocksdb", "quinn"]),
-    ("playground", &["engine-kit", "kit-engines", "simulator"], &["rocksdb", "quinn"]),
+    (
+        "engine-benches",
+        &["consensus-api", "engine-core", "engine-multipaxos", "engine-quepaxa", "replica"],
+        &["rocksdb", "quinn"],
+    ),
+    ("playground", &["kit-engines", "simulator"], &["rocksdb", "quinn"]),
     ("mutants", &[], &["tokio", "rocksdb", "quinn"]),
     (
         "simulator",

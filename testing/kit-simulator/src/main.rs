@@ -5,14 +5,10 @@ mod invariant;
 use std::process::ExitCode;
 
 use engine_kit::Kit;
-use kit_engines::{FastPaxos, Mencius, MultiPaxos, PigPaxos};
+use kit_engines::MultiPaxos;
 use simulator::commands::AddedEngines;
 
 fn main() -> ExitCode {
-    AddedEngines::default()
-        .protocol_with::<Kit<MultiPaxos>, invariant::OneValuePerBallot>()
-        .protocol::<Kit<Mencius>>()
-        .protocol::<Kit<FastPaxos>>()
-        .protocol::<Kit<PigPaxos>>()
-        .run()
+    let engines = kit_engines::register(AddedEngines::default());
+    engines.with_invariant::<Kit<MultiPaxos>, invariant::OneValuePerBallot>().run()
 }

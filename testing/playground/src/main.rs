@@ -7,11 +7,7 @@ fn main() -> std::process::ExitCode {
         let engines = Playground::built_in();
         // Other targets would compile these engines in vain.
         #[cfg(target_family = "wasm")]
-        let engines = engines
-            .alternative::<engine_kit::Kit<kit_engines::MultiPaxos>>()
-            .alternative::<engine_kit::Kit<kit_engines::Mencius>>()
-            .alternative::<engine_kit::Kit<kit_engines::FastPaxos>>()
-            .alternative::<engine_kit::Kit<kit_engines::PigPaxos>>();
+        let engines = kit_engines::register(engines);
         engines
     })
 }

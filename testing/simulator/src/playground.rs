@@ -4,7 +4,7 @@
 use std::hash::Hash;
 use std::path::Path;
 
-use engine_core::ProtocolEngine;
+use engine_core::{ProtocolEngine, Registry};
 use engine_multipaxos::MultiPaxos;
 use engine_quepaxa::QuePaxa;
 use engine_raft::Raft;
@@ -23,6 +23,17 @@ pub struct Playground {
     alternatives: Vec<EngineKind>,
 }
 
+/// The page's menu offers each protocol beside the first engine, with the checks of [`General`]. A single engine gets the
+/// first protocol beside it by default.
+impl Registry for Playground {
+    fn add<P: consensus_api::Protocol<Message: Clone + Eq + Hash + Sync>>(mut self) -> Playground {
+        let engine = EngineKind::of::<ProtocolEngine<General<P>>>();
+        self.engines.extend((self.engines.len() == 1).then_some(engine));
+        self.alternatives.push(engine);
+        self
+    }
+}
+
 impl Playground {
     /// Returns the engines that `simulator script` runs by default.
     pub fn built_in() -> Playground {
@@ -37,14 +48,7 @@ impl Playground {
         self
     }
 
-    /// Adds a protocol that the page's menu offers beside the first engine. It gets the checks of [`General`].
-    #[must_use]
-    pub fn alternative<P: consensus_api::Protocol<Message: Clone + Eq + Hash + Sync>>(mut self) -> Playground {
-        self.alternatives.push(EngineKind::of::<ProtocolEngine<General<P>>>());
-        self
-    }
-
-    /// Returns the names of the [alternatives](Self::alternative).
+    /// Returns the names of the alternatives, which are the [registered](Registry) protocols.
     pub fn alternatives(&self) -> Vec<String> {
         self.alternatives.iter().map(|engine| engine.label.to_string()).collect()
     }

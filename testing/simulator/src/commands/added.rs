@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use consensus_api::Protocol;
-use engine_core::{ProtocolEngine, Switchable};
+use engine_core::{ProtocolEngine, Registry, Switchable};
 use engine_raft::{Raft, RaftProtocol};
 
 use super::seeds::{UNUSABLE, report_error};
@@ -43,20 +43,24 @@ pub struct AddedEngines {
     engines: Vec<(EngineKind, EngineKind)>,
 }
 
-impl AddedEngines {
-    /// Adds a protocol.
-    #[must_use]
-    pub fn protocol<P: Protocol<Message: Clone + Eq + Hash + Sync>>(self) -> AddedEngines {
-        self.protocol_with::<P, ()>()
+impl Registry for AddedEngines {
+    fn add<P: Protocol<Message: Clone + Eq + Hash + Sync>>(self) -> AddedEngines {
+        self.with_invariant::<P, ()>()
     }
+}
 
-    /// Adds a protocol with an invariant of its own.
+impl AddedEngines {
+    /// Runs a protocol with an invariant of its own, and adds the protocol if it is new.
     #[must_use]
-    pub fn protocol_with<P: Protocol<Message: Clone + Eq + Hash + Sync>, I: Invariant<P::Message>>(
+    pub fn with_invariant<P: Protocol<Message: Clone + Eq + Hash + Sync>, I: Invariant<P::Message>>(
         mut self,
     ) -> AddedEngines {
         let alone = EngineKind::of::<ProtocolEngine<General<P, I>>>();
-        self.engines.push((alone, EngineKind::of::<ProtocolEngine<Switchable<General<P, I>, RaftProtocol>>>()));
+        let kinds = (alone, EngineKind::of::<ProtocolEngine<Switchable<General<P, I>, RaftProtocol>>>());
+        match self.engines.iter_mut().find(|(known, _)| known.label == alone.label) {
+            Some(known) => *known = kinds,
+            None => self.engines.push(kinds),
+        }
         self
     }
 

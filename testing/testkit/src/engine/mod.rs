@@ -19,6 +19,12 @@ pub mod normal_operation;
 pub mod reads;
 pub mod schedules;
 
+#[doc(hidden)]
+pub mod for_macro {
+    pub use consensus_api::Protocol;
+    pub use engine_core::{ProtocolEngine, Registry};
+}
+
 /// The optional features that an engine supports. The tests adapt their expectations to them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Capabilities {
@@ -37,10 +43,16 @@ impl Capabilities {
 }
 
 /// Generates the conformance tests for an engine: `engine_conformance!(Raft, Capabilities::ALL);`
+///
+/// With `registered by my_crate::register` in place of the engine, each test runs all protocols of that
+/// [registration](engine_core::Registry).
 #[macro_export]
 macro_rules! engine_conformance {
-    ($engine:ty, $capabilities:expr) => {
-        $crate::engine_conformance! { @tests $engine, $capabilities;
+    (registered by $register:path, $capabilities:expr) => {
+        $crate::engine_conformance!(@suite (registered $register), $capabilities);
+    };
+    (@suite $engines:tt, $capabilities:expr) => {
+        $crate::engine_conformance! { @tests $engines, $capabilities;
             normal_operation: a_single_node_commits, all_nodes_apply_the_same_entries_in_order,
                 duplicated_messages_do_not_duplicate_commands,
                 a_follower_forwards_a_proposal_or_names_the_leader,
@@ -48,7 +60,7 @@ macro_rules! engine_conformance {
                 ticks_continue_while_a_follower_is_down;
             admin: leadership_is_transferred_on_request, an_added_learner_receives_the_log;
             reads: a_read_sees_acknowledged_writes, a_read_after_a_full_restart_sees_acknowledged_writes,
-                a_partitioned_leader_serves_no_stale_reads;
+                a_partitioned_leader_serves_no_stale_reads, waiting_index_reads_leave_capacity_for_quorum_reads;
             durability: an_unsynced_write_does_not_count_towards_a_quorum, a_restart_keeps_the_log,
                 a_crash_of_all_nodes_loses_no_committed_entry;
             catch_up: a_restarted_node_catches_up, a_node_behind_the_trimmed_log_gets_a_snapshot;
@@ -56,12 +68,30 @@ macro_rules! engine_conformance {
             leader_failure: the_cluster_handles_a_leader_crash, a_restarted_leader_rejoins;
         }
     };
-    (@tests $engine:ty, $capabilities:expr; $($group:ident: $($test:ident),*;)*) => {
+    (@tests $engines:tt, $capabilities:expr; $($group:ident: $($test:ident),*;)*) => {
         $($(
             #[test]
             fn $test() {
-                $crate::engine::$group::$test::<$engine>($capabilities);
+                $crate::engine_conformance!(@run $engines, $group, $test, $capabilities);
             }
         )*)*
+    };
+    (@run (engine $engine:ty), $group:ident, $test:ident, $capabilities:expr) => {
+        $crate::engine::$group::$test::<$engine>($capabilities)
+    };
+    (@run (registered $register:path), $group:ident, $test:ident, $capabilities:expr) => {{
+        use $crate::engine::for_macro::{Protocol, ProtocolEngine, Registry};
+        struct Test;
+        impl Registry for Test {
+            fn add<P: Protocol>(self) -> Test {
+                println!("engine {}", P::ENGINES[0].name);
+                $crate::engine::$group::$test::<ProtocolEngine<P>>($capabilities);
+                self
+            }
+        }
+        $register(Test);
+    }};
+    ($engine:ty, $capabilities:expr) => {
+        $crate::engine_conformance!(@suite (engine $engine), $capabilities);
     };
 }

@@ -1,6 +1,6 @@
 //! Tests of linearizable reads. `invariants.rs` checks the index of each read.
 
-use consensus_api::{Engine, ReadMode, Rejection};
+use consensus_api::{Engine, Limits, ReadMode, Rejection};
 
 use super::Capabilities;
 use super::cluster::{ELECTION_TIMEOUT, EngineCluster};
@@ -78,4 +78,22 @@ pub fn a_partitioned_leader_serves_no_stale_reads<E: Engine>(capabilities: Capab
     cluster.run_for(10 * ELECTION_TIMEOUT);
     cluster.partitioned.clear();
     cluster.assert_progress();
+}
+
+/// Checks that the limit on waiting reads applies to each mode that a client can ask for.
+pub fn waiting_index_reads_leave_capacity_for_quorum_reads<E: Engine>(_: Capabilities) {
+    let mut cluster = EngineCluster::<E>::seeded(0, 3, Limits::default().with(|limits| limits.reads_max = 2));
+    let leader = cluster.await_leader();
+    cluster.assert_progress();
+    cluster.partitioned.extend(cluster.followers(leader));
+    let index_reads = [(); 3].map(|()| cluster.read(leader, ReadMode::Index));
+    let quorum_read = cluster.read(leader, ReadMode::Quorum);
+    cluster.run_until_idle();
+    if E::ENGINES.first().reads.contains(&ReadMode::Quorum) {
+        assert_eq!(index_reads.map(|id| cluster.rejected.get(&id)), [None, None, Some(&Rejection::Busy)]);
+        cluster.partitioned.clear();
+        cluster.run_until("the quorum read is served", |cluster| cluster.ready.contains_key(&quorum_read));
+    } else {
+        assert!(matches!(cluster.rejected.get(&quorum_read), Some(Rejection::Unsupported { .. })));
+    }
 }
