@@ -267,6 +267,11 @@ impl<W: Waiter> RequestTracker<W> {
         !self.ready.is_empty() || (!self.unnumbered.is_empty() && self.session.can_allocate())
     }
 
+    /// See [`Session::postpone_ack`].
+    pub(super) fn postpone_ack(&mut self, until: Instant) {
+        self.session.postpone_ack(until);
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.pending.is_empty()
     }

@@ -105,6 +105,11 @@ impl Session {
         }
     }
 
+    /// Lets a scheduled acknowledgement wait until this time. A renewal is never postponed.
+    pub(super) fn postpone_ack(&mut self, until: Instant) {
+        self.ack_due = self.ack_due.map(|due| due.max(until));
+    }
+
     /// Returns the time by which the session must be checked again.
     pub(super) fn next_wakeup(&self) -> Option<Instant> {
         let end = self.expires_at.and_then(|end| end.checked_sub(self.suspended));

@@ -392,6 +392,21 @@ fn an_idle_session_acknowledges_its_last_reply_once() {
 }
 
 #[test]
+fn an_acknowledgement_can_be_postponed_but_not_beyond_the_renewal() {
+    for (postponed_by, sent_after) in [(ACK_DELAY / 2, ACK_DELAY), (2 * ACK_DELAY, 2 * ACK_DELAY), (TTL, TTL / 3)] {
+        let mut harness = Harness::open();
+        harness.write(1);
+        let id = harness.frame(1)[0].0;
+        harness.respond(1, id, written());
+        harness.tracker.postpone_ack(harness.now + postponed_by);
+        harness.advance(sent_after - Duration::from_millis(1));
+        assert!(harness.tracker.is_empty(), "{postponed_by:?}");
+        harness.advance(Duration::from_millis(1));
+        assert!(matches!(command_of(&harness.frame(1)[0].1), Command::KeepAlive { .. }), "{postponed_by:?}");
+    }
+}
+
+#[test]
 fn a_session_that_may_have_expired_is_replaced() {
     let mut harness = Harness::open();
     let old = harness.tracker.open_session();

@@ -124,6 +124,8 @@ impl Driver {
     pub(super) fn delay_idle_dial(&mut self, now: Instant) {
         let spread_ms = if self.active.is_some() { IDLE_DELAY_SPREAD_MS } else { DISCONNECTED_SPREAD_MS };
         self.idle_due = now + Duration::from_millis(IDLE_DELAY_MIN_MS + self.random.next_u64() % spread_ms);
+        // An acknowledgement would count as a request. Clients that have written together would then connect together.
+        self.tracker.postpone_ack(self.idle_due);
     }
 
     fn reason(&self, now: Instant) -> Option<Reason> {
