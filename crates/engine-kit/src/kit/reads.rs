@@ -1,7 +1,8 @@
 //! Linearizable reads at any node, by `engine_core::quorum_reads`.
 //!
-//! A voter reports the last slot in which it has held a command. A majority has accepted each committed command, so some report of
-//! any majority covers it. That includes a membership change: a read that began after it waits for it, and then asks the new voters.
+//! A voter reports the last slot in which it has voted, apart from implicit no-ops. A majority has accepted each such value that
+//! is committed, so some report of any majority covers it.
+//! That includes a membership change: a read that began after it waits for it, and then asks the new voters.
 
 use consensus_api::{LogIndex, Membership, NodeId, WriteQuorum};
 use engine_core::quorum_reads::LogView;
@@ -28,7 +29,9 @@ impl LogView for View<'_> {
 
 impl<R: Rules> Kit<R> {
     fn own_report(&self) -> Option<LogIndex> {
-        self.is_voter().then_some(self.cx.slots.last_command)
+        // Unless no-ops are implicit, a read covers them too: another read may have returned the index of a no-op.
+        let last_vote = if R::INFO.has_implicit_noops { LogIndex::ZERO } else { self.cx.slots.last() };
+        self.is_voter().then_some(last_vote.max(self.cx.slots.last_command))
     }
 
     pub(super) fn update_reads(&mut self) {
