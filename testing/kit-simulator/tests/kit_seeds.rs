@@ -68,6 +68,16 @@ fn a_restart_may_void_entries_in_an_era_that_begins_above_the_snapshot() {
 }
 
 #[test]
+fn a_read_covers_a_committed_noop() {
+    assert_switching_seed_passes("plain", 601_884);
+}
+
+#[test]
+fn several_late_writes_after_a_snapshot_keep_its_base() {
+    assert_switching_seed_passes("fast", 602_538);
+}
+
+#[test]
 fn raft_without_early_appends_catches_up_over_ordered_links() {
     assert_switching_seed_passes("plain", 500_160);
 }

@@ -27,6 +27,8 @@ pub(super) struct LogMatching {
     below: BTreeMap<EntryKey, Ballot>,
     /// The epochs in each disk's log, including the trimmed part.
     logs: BTreeMap<NodeId, BTreeMap<LogIndex, Ballot>>,
+    /// The base of each log at its last start or installation.
+    bases: BTreeMap<NodeId, LogIndex>,
     /// Installed snapshots that the engine has not processed.
     installed: BTreeMap<NodeId, Boundary>,
 }
@@ -42,11 +44,12 @@ struct Boundary {
 impl LogMatching {
     pub(super) fn new(families: Families) -> LogMatching {
         let (values, below, logs) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        LogMatching { families, values, below, logs, installed: BTreeMap::new() }
+        LogMatching { families, values, below, logs, bases: BTreeMap::new(), installed: BTreeMap::new() }
     }
 
     pub(super) fn wiped(&mut self, node: NodeId) {
         self.logs.remove(&node);
+        self.bases.remove(&node);
         self.installed.remove(&node);
     }
 
@@ -76,6 +79,7 @@ impl LogMatching {
     }
 
     fn set_base(&mut self, node: NodeId, base: LogId) {
+        self.bases.insert(node, base.index);
         if base.index > LogIndex::ZERO {
             self.logs.entry(node).or_default().insert(base.index, term(base.ballot));
         }
@@ -130,8 +134,8 @@ impl LogMatching {
         }
         let log = self.logs.entry(node).or_default();
         if let Some(index) = write.remove_from {
-            // The engine may have issued it for an earlier snapshot: it removes nothing below the base.
-            log.split_off(&base.map_or(index, |base| index.max(base.index.next())));
+            // The engine may have issued several writes for earlier snapshots: they remove nothing below the base.
+            log.split_off(&self.bases.get(&node).map_or(index, |base| index.max(base.next())));
         }
         log.extend(write.entries.iter().map(|entry| (entry.index, term(entry.ballot))));
         if boundary.is_some() && !is_first {
