@@ -1,3 +1,17 @@
-//! The conformance suite for each protocol.
+//! The conformance suite for each protocol. Separate modules let the protocols run in parallel.
 
-testkit::engine_conformance!(registered by kit_engines::register, testkit::engine::Capabilities::ALL);
+mod plain {
+    testkit::engine_conformance!(engine_kit::KitEngine<kit_engines::MultiPaxos>, testkit::engine::Capabilities::ALL);
+}
+
+mod mencius {
+    testkit::engine_conformance!(engine_kit::KitEngine<kit_engines::Mencius>, testkit::engine::Capabilities::ALL);
+}
+
+mod fast {
+    testkit::engine_conformance!(engine_kit::KitEngine<kit_engines::FastPaxos>, testkit::engine::Capabilities::ALL);
+}
+
+mod pigpaxos {
+    testkit::engine_conformance!(engine_kit::KitEngine<kit_engines::PigPaxos>, testkit::engine::Capabilities::ALL);
+}
