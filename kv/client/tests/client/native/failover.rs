@@ -57,7 +57,9 @@ async fn a_write_that_a_silent_node_has_received_is_repeated_at_another_node() {
     assert_eq!(again, first);
     link.respond(again.id, WRITTEN).await;
     assert!(within(put).await.unwrap());
-    // The attempt to return to the silent leader does not delay the move to its successor.
+    // The attempt to return to the silent leader does not delay the move to its successor. Only an idle client would wait.
+    let _put = cluster.start_put();
+    link.next().await;
     link.send(&ServerMessage::Leader(cluster.followers[0].as_leader())).await;
     timeout(SOON, cluster.followers[0].accept()).await.unwrap();
 }
