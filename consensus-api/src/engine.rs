@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::Rollback;
+use crate::diagnostics::Diagnostics;
 use crate::engine_info::EngineSet;
 use crate::entry::{Data, SharedEntry};
 use crate::error::EngineError;
@@ -20,7 +21,7 @@ use crate::membership::{AppliedMembership, Membership};
 use crate::options::EngineOptions;
 use crate::read_mode::ReadMode;
 use crate::record::Record;
-use crate::time::{LogTime, MonoTime};
+use crate::time::{LogTime, MonoTime, WallTime};
 use crate::timing::Timing;
 use crate::transport::Lane;
 use crate::write_quorum::WriteQuorum;
@@ -77,6 +78,16 @@ pub trait Engine: Debug + Send + Sized + 'static {
 
     /// Returns the engine's state, for monitoring and tests.
     fn status(&self) -> EngineStatus;
+
+    /// Returns what the engine has measured. This method may be slow.
+    fn diagnostics(&self) -> Diagnostics {
+        Diagnostics::default()
+    }
+
+    /// Returns whether the driver should pass [`Input::WallClock`]. The result never changes.
+    fn needs_wall_clock(&self) -> bool {
+        false
+    }
 
     /// Returns the evidence, if a message has shown that a member has lost durable state. The node must then stop without
     /// taking further effects.
@@ -254,6 +265,14 @@ pub enum Input<M> {
         /// The version, which falls if the peer is downgraded.
         version: u32,
     },
+    /// A reading of the wall clock, taken together with `now`. It counts for the following inputs with the same `now`, which
+    /// must have arrived before the reading.
+    WallClock {
+        /// The reading.
+        time: WallTime,
+        /// The kernel's bound on the difference between the reading and the true time, or `None` if it has no bound.
+        error_max: Option<Duration>,
+    },
     /// This write, and every write before it, is durable.
     Persisted {
         /// The id of the latest durable write.
@@ -306,6 +325,7 @@ impl<M> Input<M> {
             Input::Campaign => Input::Campaign,
             Input::PeerVersion { peer, version } => Input::PeerVersion { peer, version },
             Input::CrashHint { peer } => Input::CrashHint { peer },
+            Input::WallClock { time, error_max } => Input::WallClock { time, error_max },
             Input::Persisted { write } => Input::Persisted { write },
             Input::Applied { through } => Input::Applied { through },
             Input::EntriesRead { id, entries } => Input::EntriesRead { id, entries },

@@ -40,6 +40,7 @@
 
 mod ballot_index;
 pub mod codec;
+mod diagnostics;
 mod engine;
 mod engine_info;
 mod entries;
@@ -73,6 +74,7 @@ mod transport;
 mod write_quorum;
 
 pub use ballot_index::{BallotIndex, BallotRange};
+pub use diagnostics::{ClockState, Diagnostics, LeaderReason, LocalReadsState};
 pub use engine::{
     Effects, Engine, EngineConfig, EngineStatus, Input, LogRead, Outgoing, ReadReady, Recovered, Rejected, Rejection,
     Role, RoleChange, SendSnapshot,
@@ -93,7 +95,7 @@ pub use options::{
     AgreedOptions, EngineOption, EngineOptions, INFLIGHT_MESSAGES_MAX, OptionError, OptionKind, OptionValue,
     UNCOMMITTED_ENTRIES_MAX, limits_with,
 };
-pub use protocol::{Leadership, Protocol, ProtocolInput, ProtocolOutput, ReadState};
+pub use protocol::{Leadership, Protocol, ProtocolInput, ProtocolOutput, QuorumView, ReadState};
 pub use quorum::{Quorums, VoteResult, Votes};
 pub use random::SeededRandom;
 pub use read_mode::ReadMode;
@@ -107,7 +109,7 @@ pub use state_machine::{AppliedState, DigestTask, EntryAction, StateMachine, Tab
 pub use store::{LogCounter, LogCounts, ReadApplied, ScrubCounts, ScrubStep, Store, StoreCounts};
 pub use store_error::StoreError;
 pub use tables::{Table, TableBatch, TableRead, Tables, Visit};
-pub use time::{LogTime, MonoTime};
+pub use time::{LogTime, MonoTime, WallTime};
 pub use timing::{LeaseTiming, Timing};
 pub use transport::{Incoming, Lane, PEER_VERSION, Transport};
 pub use write_quorum::{WriteQuorum, majority};

@@ -47,6 +47,16 @@ pub enum OptionKind {
         /// The maximum allowed value.
         max: u64,
     },
+    /// A number that switches a feature on. The default is zero, which means off.
+    ///
+    /// If the members must agree on the option, a cluster records it only while it is on, and a build without the option then
+    /// cannot be a member.
+    Optional {
+        /// The maximum allowed value.
+        max: u64,
+        /// The name of an option that must be switched on together with this option.
+        needs: Option<&'static str>,
+    },
 }
 
 /// The value of an option.
@@ -54,7 +64,7 @@ pub enum OptionKind {
 pub enum OptionValue {
     /// The value of an [`OptionKind::Bool`] option.
     Bool(bool),
-    /// The value of an [`OptionKind::Number`] option.
+    /// The value of an [`OptionKind::Number`] or [`OptionKind::Optional`] option.
     Number(u64),
 }
 
@@ -73,6 +83,7 @@ impl EngineOption {
         match self.kind {
             OptionKind::Bool { default } => OptionValue::Bool(default),
             OptionKind::Number { default, .. } => OptionValue::Number(default),
+            OptionKind::Optional { .. } => OptionValue::Number(0),
         }
     }
 
@@ -80,6 +91,7 @@ impl EngineOption {
         match (self.kind, value) {
             (OptionKind::Bool { .. }, OptionValue::Bool(_)) => true,
             (OptionKind::Number { min, max, .. }, OptionValue::Number(number)) => (min..=max).contains(&number),
+            (OptionKind::Optional { max, .. }, OptionValue::Number(number)) => number <= max,
             _ => false,
         }
     }

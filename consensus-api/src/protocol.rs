@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::Rollback;
+use crate::ballot_index::BallotRange;
 use crate::engine::{EngineConfig, EngineStatus, LogRead, Outgoing, Recovered, Rejection, Role, SendSnapshot};
 use crate::engine_info::EngineInfo;
 use crate::entry::{Payload, SharedEntry};
@@ -118,6 +119,38 @@ pub trait Protocol: Debug + Send + Sized + 'static {
     fn read_mode(&self, mode: ReadMode) -> Option<ReadMode> {
         Self::ENGINES[0].reads.contains(&mode).then_some(mode)
     }
+
+    /// Returns what direct acknowledgements and local reads need, or `None` if the protocol supports neither. This method
+    /// is called for every output while one of these options is on.
+    ///
+    /// A protocol that returns a view promises two things:
+    ///
+    /// - An entry is committed once a write quorum has written it under one ballot that names a node, without a slot state.
+    /// - The protocol serves [`ReadMode::Quorum`], and [`QuorumView::last`] is what it reports for such a read.
+    fn quorum_view(&self) -> Option<QuorumView<'_>> {
+        None
+    }
+
+    /// Returns an upper bound on the committed entries of a peer whose [log ends](QuorumView::last) in `last`.
+    fn committed_at_most(&self, last: LogId) -> LogIndex {
+        last.index
+    }
+}
+
+/// The end of a node's log, and the voters that decide its next entry.
+#[derive(Clone, Copy, Debug)]
+pub struct QuorumView<'a> {
+    /// The commit index.
+    pub commit: LogIndex,
+    /// The last entry that the node holds or knows to be committed. The ballot matters only to
+    /// [`Protocol::committed_at_most`].
+    pub last: LogId,
+    /// The committed configuration that decides the entries after `members_after`, up to the first uncommitted entry.
+    pub members: &'a Membership,
+    /// An index at or below `commit`.
+    pub members_after: LogIndex,
+    /// Whether another configuration is committed, and not in force yet.
+    pub has_pending_change: bool,
 }
 
 /// A node's view of the leadership.
@@ -193,6 +226,13 @@ pub enum ProtocolInput<M> {
     Clock {
         /// The current log time.
         log_time: LogTime,
+    },
+    /// A write quorum has stored the values of one ballot in these entries, so they are committed
+    /// (`engine_core::direct_acks`). Only a protocol with a [`QuorumView`] gets this input, and may ignore it.
+    Stored {
+        /// The entries, which begin after the commit index. None of them changes the members, the leader or the era. This
+        /// node has written them, but may have replaced them since its last output.
+        run: BallotRange,
     },
     /// This write, and every write before it, is durable.
     Persisted {

@@ -16,4 +16,8 @@ pub enum ReadMode {
     Log,
     /// A quorum of voters reports where its logs end, without the leader (`engine_core::quorum_reads`).
     Quorum,
+    /// The node uses recent reports of the voters, and sends no message (`engine_core::local_reads`). This mode is
+    /// experimental, and assumes that the wall clocks are synchronised. It falls back to [`Quorum`](Self::Quorum) if the
+    /// cluster does not hold its entries, if the node does not trust its clock, or if reports are missing.
+    Local,
 }

@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_core::Stream;
 
+use crate::diagnostics::Diagnostics;
 use crate::engine::{EngineStatus, Rejection, RoleChange};
 use crate::ids::{EngineName, Era, LogIndex, NodeId};
 use crate::membership::{AppliedMembership, Membership};
@@ -104,6 +105,8 @@ pub struct ReplicaStatus {
     /// Whether this node leads, but has missed the replies of a quorum to its last heartbeat. Its clients should then try
     /// another node. It is true only with an engine that [appends at any node](crate::EngineInfo::appends_at_any_node).
     pub is_quorum_silent: bool,
+    /// What the engine has measured. It is renewed a few times per second.
+    pub diagnostics: Arc<Diagnostics>,
 }
 
 impl ReplicaStatus {
@@ -112,6 +115,7 @@ impl ReplicaStatus {
         let (applied_index, snapshot_index) = (LogIndex::ZERO, LogIndex::ZERO);
         let (members_version, stalls) = Default::default();
         ReplicaStatus {
+            diagnostics: Arc::default(),
             engine_name,
             node,
             engine,

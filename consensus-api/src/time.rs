@@ -1,5 +1,5 @@
-//! Two clocks: [`MonoTime`], a node's monotonic clock, and [`LogTime`], the time in the log, which is the same at every
-//! replica.
+//! Three clocks: [`MonoTime`], a node's monotonic clock; [`LogTime`], the time in the log, which is the same at every
+//! replica; and [`WallTime`], a node's wall clock, which only local reads use.
 
 use std::fmt;
 use std::ops::{Add, Sub};
@@ -60,4 +60,34 @@ impl fmt::Display for MonoTime {
 pub struct LogTime {
     /// Milliseconds since the log began.
     pub millis: u64,
+}
+
+/// A reading of a node's wall clock. The readings of two nodes are comparable as far as their clocks are synchronised.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct WallTime {
+    /// Microseconds since the Unix epoch.
+    pub micros: u64,
+}
+
+impl WallTime {
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later than `self`.
+    pub fn since(self, earlier: WallTime) -> Duration {
+        Duration::from_micros(self.micros.saturating_sub(earlier.micros))
+    }
+}
+
+impl Add<Duration> for WallTime {
+    type Output = WallTime;
+
+    fn add(self, rhs: Duration) -> WallTime {
+        WallTime { micros: (MonoTime::from_micros(self.micros) + rhs).micros }
+    }
+}
+
+impl Sub<Duration> for WallTime {
+    type Output = WallTime;
+
+    fn sub(self, rhs: Duration) -> WallTime {
+        WallTime { micros: (MonoTime::from_micros(self.micros) - rhs).micros }
+    }
 }

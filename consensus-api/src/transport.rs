@@ -13,7 +13,7 @@ use crate::membership::Membership;
 /// | version | release | adds |
 /// | --- | --- | --- |
 /// | 0 | 0.1 | |
-/// | 1 | 0.2 | measurements of round trips, and the check for rolled-back volumes |
+/// | 1 | 0.2 | measurements of round trips, direct acknowledgements, local reads, and the check for rolled-back volumes |
 pub const PEER_VERSION: u32 = 1;
 
 /// A stream of messages. Lanes do not block each other.

@@ -97,6 +97,7 @@
 //! projection.rs          the state that is compared with the specification
 //! role.rs · log.rs · message.rs · options.rs
 //! extensions/
+//!   direct_acks.rs       commits what a quorum has acknowledged to this node
 //!   quorum_reads.rs      reads without a leader
 //! ```
 
@@ -130,7 +131,8 @@ use std::sync::Arc;
 
 use consensus_api::{
     Ballot, EngineConfig, EngineError, EngineInfo, EngineStatus, Leadership, LogIndex, LogTime, Membership, MonoTime,
-    NodeId, Outgoing, Payload, Protocol, ProtocolInput, ProtocolOutput, ReadMode, Recovered, Rejection, WriteId,
+    NodeId, Outgoing, Payload, Protocol, ProtocolInput, ProtocolOutput, QuorumView, ReadMode, Recovered, Rejection,
+    WriteId,
 };
 use engine_core::leader_transfer::Transfer;
 use engine_core::quorum_reads::QuorumReads;
@@ -192,7 +194,7 @@ impl Protocol for MultiPaxosProtocol {
     type Message = Message;
 
     const ENGINES: &'static [EngineInfo] = &[EngineInfo {
-        reads: &[ReadMode::Index, ReadMode::Lease, ReadMode::Log, ReadMode::Quorum],
+        reads: &[ReadMode::Index, ReadMode::Lease, ReadMode::Log, ReadMode::Quorum, ReadMode::Local],
         options: options::ALL,
         has_flexible_quorums: true,
         has_independent_slots: true,
@@ -217,6 +219,7 @@ impl Protocol for MultiPaxosProtocol {
             ProtocolInput::Campaign => self.campaign(true, None),
             ProtocolInput::SuspectLeader { campaigns, .. } => self.suspect_leader(campaigns),
             ProtocolInput::StepDown => self.become_follower(None),
+            ProtocolInput::Stored { run } => self.on_stored(run),
             ProtocolInput::Persisted { write } => self.on_persisted(write),
             ProtocolInput::EntriesRead { id, entries } => self.on_entries_read(id, entries),
             ProtocolInput::SnapshotInstalled { base, membership, .. } => self.on_snapshot_installed(base, membership),
@@ -251,7 +254,8 @@ impl Protocol for MultiPaxosProtocol {
         let of_role = match &self.role {
             RoleState::Leader(leader) => {
                 let transfer = leader.transfer.as_ref().map_or(MonoTime::NEVER, Transfer::deadline);
-                leader.heartbeat_at.min(leader.commit_notice.deadline()).min(transfer)
+                let next_round = if leader.activity.is_suspended() { MonoTime::NEVER } else { leader.reads.deadline() };
+                leader.heartbeat_at.min(leader.commit_notice.deadline()).min(transfer).min(next_round)
             }
             RoleState::Candidate(candidate) if self.is_single_voter() => {
                 candidate.resend_at.max(self.guard.lease_grant.expires_at())
@@ -293,6 +297,10 @@ impl Protocol for MultiPaxosProtocol {
         let is_active =
             |progress: &role::Progress| progress.has_responded && !progress.is_inactive(self.now, &self.config.timing);
         leader.peers.get(&peer).is_some_and(is_active)
+    }
+
+    fn quorum_view(&self) -> Option<QuorumView<'_>> {
+        Some(self.view_of_log())
     }
 
     fn changeable_members(&self) -> Result<Arc<Membership>, Rejection> {

@@ -1,6 +1,10 @@
 //! The options of Multi-Paxos. Each optimisation can be switched off, to compare the engine with "Paxos Made Simple".
 
 use consensus_api::{EngineOption, EngineOptions, OptionKind};
+use engine_core::direct_acks::DIRECT_ACKS;
+use engine_core::local_reads::{
+    LOCAL_READS_CHECK_CLOCK, LOCAL_READS_CLOCK_SKEW_MS, LOCAL_READS_HOLD_MS, LOCAL_READS_INTERVAL_MS,
+};
 use engine_core::{CHECK_QUORUM, PRE_VOTE};
 
 /// The number of slots between a change of voters and its effect (Lamport's α). The default covers a round trip across
@@ -62,6 +66,11 @@ pub(crate) const ALL: &[EngineOption] = &[
     PIPELINED_CHANGES,
     PRE_VOTE,
     CHECK_QUORUM,
+    DIRECT_ACKS,
+    LOCAL_READS_HOLD_MS,
+    LOCAL_READS_CLOCK_SKEW_MS,
+    LOCAL_READS_INTERVAL_MS,
+    LOCAL_READS_CHECK_CLOCK,
 ];
 
 /// The values of the options at this node.

@@ -149,7 +149,7 @@ impl MultiPaxosProtocol {
             return;
         }
         leader.heartbeat_due = true;
-        let round = leader.reads.start_round();
+        let round = leader.reads.start_round(sender.now);
         leader.lease.round_started(round, sender.now);
         for (peer, progress) in &mut leader.peers {
             let is_active = !progress.is_inactive(sender.now, timing);
@@ -169,9 +169,9 @@ impl MultiPaxosProtocol {
         let (me, quorums) = (sender.config.node, sender.membership.quorums().for_writes(sender.config.write_quorum));
         let fits = |entries: &&Entries| entries.size_bytes() <= sender.config.limits.message_bytes_max;
         sender.recent = write.map(|write| &write.entries).filter(fits).cloned();
-        let reads_wait = leader.reads.wants_round(me, quorums);
+        let reads_wait = leader.reads.wants_round(me, quorums, sender.now);
         if reads_wait {
-            let round = leader.reads.start_round();
+            let round = leader.reads.start_round(sender.now);
             leader.lease.round_started(round, sender.now);
         }
         let heartbeat_due = std::mem::take(&mut leader.heartbeat_due);
@@ -192,7 +192,7 @@ impl MultiPaxosProtocol {
             lacks_commit |= !is_inactive && progress.sent_chosen < chosen_through;
         }
         leader.commit_notice.schedule(lacks_commit, sender.now, timing.heartbeat_interval);
-        sender.output.read_states.extend(leader.reads.take_confirmed(me, quorums));
+        sender.output.read_states.extend(leader.reads.take_confirmed(me, quorums, sender.now));
     }
 
     /// Processes the reply to an `Accept` of this ballot.

@@ -65,6 +65,7 @@
 //! recovery.rs        restart
 //! role.rs · log.rs · message.rs · slot_runs.rs · options.rs
 //! extensions/
+//!   direct_acks.rs       commits what a quorum has acknowledged to this node
 //!   helping.rs           proposing the leader's commands that hedges have displaced
 //!   large_commands.rs    sending a large command only once
 //!   quorum_reads.rs      linearizable reads
@@ -103,8 +104,8 @@ use std::sync::Arc;
 
 use consensus_api::{
     Ballot, EngineConfig, EngineError, EngineInfo, EngineStatus, Lane, Leadership, LogIndex, LogReadId, LogTime,
-    Membership, MonoTime, NodeId, Outgoing, Payload, Protocol, ProtocolInput, ProtocolOutput, ReadMode, Recovered,
-    Rejection, RequestId, Rollback, WriteId,
+    Membership, MonoTime, NodeId, Outgoing, Payload, Protocol, ProtocolInput, ProtocolOutput, QuorumView, ReadMode,
+    Recovered, Rejection, RequestId, Rollback, WriteId,
 };
 use engine_core::ProtocolEngine;
 use engine_core::detector::DiskActivity;
@@ -183,7 +184,7 @@ impl Protocol for QuePaxaProtocol {
     type Message = Message;
 
     const ENGINES: &'static [EngineInfo] = &[EngineInfo {
-        reads: &[ReadMode::Index, ReadMode::Log, ReadMode::Quorum],
+        reads: &[ReadMode::Index, ReadMode::Log, ReadMode::Quorum, ReadMode::Local],
         options: options::ALL,
         appends_at_any_node: true,
         has_independent_slots: true,
@@ -211,6 +212,7 @@ impl Protocol for QuePaxaProtocol {
             ProtocolInput::Campaign => self.campaign(),
             ProtocolInput::SuspectLeader { .. } => self.suspect_leader(),
             ProtocolInput::StepDown => self.on_step_down(),
+            ProtocolInput::Stored { run } => self.on_stored(run),
             ProtocolInput::Persisted { write } => self.on_persisted(write),
             ProtocolInput::EntriesRead { id, entries } => self.on_entries_read(id, entries),
             ProtocolInput::SnapshotInstalled { base, membership, duplicates } => {
@@ -290,6 +292,10 @@ impl Protocol for QuePaxaProtocol {
 
     fn is_active(&self, peer: NodeId) -> bool {
         self.has_responded(peer, self.config.timing.election_timeout)
+    }
+
+    fn quorum_view(&self) -> Option<QuorumView<'_>> {
+        Some(self.view_of_log())
     }
 
     fn changeable_members(&self) -> Result<Arc<Membership>, Rejection> {

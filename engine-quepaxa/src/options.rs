@@ -1,9 +1,13 @@
-//! The options of QuePaxa. No value affects safety or liveness, so the members may differ in them.
+//! The options of QuePaxa. The hedging delay affects neither safety nor liveness, so the members may differ in it.
 
 use std::time::Duration;
 
 use consensus_api::{EngineOption, EngineOptions, OptionKind};
 pub use engine_core::REPLACE_SLOW_LEADER;
+use engine_core::direct_acks::DIRECT_ACKS;
+use engine_core::local_reads::{
+    LOCAL_READS_CHECK_CLOCK, LOCAL_READS_CLOCK_SKEW_MS, LOCAL_READS_HOLD_MS, LOCAL_READS_INTERVAL_MS,
+};
 
 /// The hedging delay δ, in microseconds. With zero, δ is four times the node's round trip to a majority with a sync,
 /// and at least a tenth of a heartbeat interval.
@@ -14,7 +18,14 @@ pub const HEDGING_DELAY_US: EngineOption = EngineOption {
     must_agree: false,
 };
 
-pub(crate) const ALL: &[EngineOption] = &[HEDGING_DELAY_US];
+pub(crate) const ALL: &[EngineOption] = &[
+    HEDGING_DELAY_US,
+    DIRECT_ACKS,
+    LOCAL_READS_HOLD_MS,
+    LOCAL_READS_CLOCK_SKEW_MS,
+    LOCAL_READS_INTERVAL_MS,
+    LOCAL_READS_CHECK_CLOCK,
+];
 
 /// Returns the fixed hedging delay, or `None` if the delay adapts to the latency.
 pub(crate) fn hedging_delay(options: &EngineOptions) -> Option<Duration> {

@@ -85,6 +85,7 @@
 //! recovery.rs       restart
 //! role.rs · log.rs · message.rs · options.rs
 //! extensions/
+//!   direct_acks.rs       commits what a quorum has acknowledged to this node
 //!   early_appends.rs     appends that wait for a gap to close
 //!   quorum_reads.rs      reads without the leader
 //!   catch_up.rs          fetches committed entries from any peer, for such reads
@@ -113,8 +114,9 @@ mod transfer;
 use std::sync::Arc;
 
 use consensus_api::{
-    Ballot, EngineConfig, EngineError, EngineInfo, EngineStatus, Leadership, LogTime, Membership, MonoTime, NodeId,
-    Outgoing, Payload, Protocol, ProtocolInput, ProtocolOutput, ReadMode, Recovered, Rejection, Rollback, WriteId,
+    Ballot, EngineConfig, EngineError, EngineInfo, EngineStatus, Leadership, LogId, LogIndex, LogTime, Membership,
+    MonoTime, NodeId, Outgoing, Payload, Protocol, ProtocolInput, ProtocolOutput, QuorumView, ReadMode, Recovered,
+    Rejection, Rollback, WriteId,
 };
 use engine_core::leader_transfer::Transfer;
 use engine_core::quorum_reads::QuorumReads;
@@ -163,7 +165,7 @@ impl Protocol for RaftProtocol {
     type Message = Message;
 
     const ENGINES: &'static [EngineInfo] = &[EngineInfo {
-        reads: &[ReadMode::Index, ReadMode::Lease, ReadMode::Log, ReadMode::Quorum],
+        reads: &[ReadMode::Index, ReadMode::Lease, ReadMode::Log, ReadMode::Quorum, ReadMode::Local],
         options: options::ALL,
         has_flexible_quorums: true,
         has_terms: true,
@@ -188,6 +190,7 @@ impl Protocol for RaftProtocol {
             ProtocolInput::Campaign => self.campaign(true, None),
             ProtocolInput::SuspectLeader { leader, campaigns } => self.suspect_leader(leader, campaigns),
             ProtocolInput::StepDown => self.become_follower(None),
+            ProtocolInput::Stored { run } => self.on_stored(run),
             ProtocolInput::Persisted { write } => self.on_persisted(write),
             ProtocolInput::EntriesRead { id, entries } => self.on_entries_read(id, entries),
             ProtocolInput::SnapshotInstalled { base, membership, .. } => self.on_snapshot_installed(base, membership),
@@ -225,7 +228,8 @@ impl Protocol for RaftProtocol {
         let of_role = match &self.role {
             RoleState::Leader(leader) => {
                 let transfer = leader.transfer.as_ref().map_or(MonoTime::NEVER, Transfer::deadline);
-                leader.heartbeat_at.min(leader.commit_notice.deadline()).min(transfer)
+                let next_round = if leader.activity.is_suspended() { MonoTime::NEVER } else { leader.reads.deadline() };
+                leader.heartbeat_at.min(leader.commit_notice.deadline()).min(transfer).min(next_round)
             }
             RoleState::Candidate { resend_at, .. } if self.is_single_voter() => {
                 (*resend_at).max(self.guard.lease_grant.expires_at())
@@ -272,6 +276,14 @@ impl Protocol for RaftProtocol {
         let is_active =
             |progress: &role::Progress| progress.has_responded && !progress.is_inactive(self.now, &self.config.timing);
         leader.peers.get(&peer).is_some_and(is_active)
+    }
+
+    fn quorum_view(&self) -> Option<QuorumView<'_>> {
+        Some(self.view_of_log())
+    }
+
+    fn committed_at_most(&self, last: LogId) -> LogIndex {
+        self.report_of(last)
     }
 
     fn changeable_members(&self) -> Result<Arc<Membership>, Rejection> {

@@ -1,6 +1,10 @@
 //! The options of Raft. With every optimisation off, the engine replicates as the thesis describes.
 
 use consensus_api::{EngineOption, EngineOptions};
+use engine_core::direct_acks::DIRECT_ACKS;
+use engine_core::local_reads::{
+    LOCAL_READS_CHECK_CLOCK, LOCAL_READS_CLOCK_SKEW_MS, LOCAL_READS_HOLD_MS, LOCAL_READS_INTERVAL_MS,
+};
 use engine_core::{CHECK_QUORUM, PRE_VOTE};
 
 /// Lets a follower keep appends that arrive out of order. Without this option the follower rejects them, and the leader
@@ -17,7 +21,17 @@ pub const OPTIMISTIC_APPENDS: EngineOption = EngineOption::optimisation(
     "A new leader sends entries without waiting for the reply to its first append.",
 );
 
-pub(crate) const ALL: &[EngineOption] = &[EARLY_APPENDS, OPTIMISTIC_APPENDS, PRE_VOTE, CHECK_QUORUM];
+pub(crate) const ALL: &[EngineOption] = &[
+    EARLY_APPENDS,
+    OPTIMISTIC_APPENDS,
+    PRE_VOTE,
+    CHECK_QUORUM,
+    DIRECT_ACKS,
+    LOCAL_READS_HOLD_MS,
+    LOCAL_READS_CLOCK_SKEW_MS,
+    LOCAL_READS_INTERVAL_MS,
+    LOCAL_READS_CHECK_CLOCK,
+];
 
 /// The values of the options at this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -120,7 +120,7 @@ impl RaftProtocol {
             return;
         }
         leader.heartbeat_due = true;
-        let round = leader.reads.start_round();
+        let round = leader.reads.start_round(sender.now);
         leader.lease.round_started(round, sender.now);
         for (peer, progress) in &mut leader.peers {
             if let Phase::Snapshot { asked, .. } = &mut progress.phase {
@@ -143,9 +143,9 @@ impl RaftProtocol {
         let (me, quorums) = (sender.config.node, sender.membership.quorums().for_writes(sender.config.write_quorum));
         let fits = |entries: &&Entries| total_size_bytes(entries) <= sender.config.limits.message_bytes_max;
         sender.recent = write.map(|write| &write.entries).filter(fits).cloned();
-        let reads_wait = leader.reads.wants_round(me, quorums);
+        let reads_wait = leader.reads.wants_round(me, quorums, sender.now);
         if reads_wait {
-            let round = leader.reads.start_round();
+            let round = leader.reads.start_round(sender.now);
             leader.lease.round_started(round, sender.now);
         }
         let heartbeat_due = std::mem::take(&mut leader.heartbeat_due);
@@ -163,7 +163,7 @@ impl RaftProtocol {
             lacks_commit |= !is_inactive && progress.sent_commit < Some(commit);
         }
         leader.commit_notice.schedule(lacks_commit, sender.now, timing.heartbeat_interval);
-        sender.output.read_states.extend(leader.reads.take_confirmed(me, quorums));
+        sender.output.read_states.extend(leader.reads.take_confirmed(me, quorums, sender.now));
     }
 
     /// Processes the reply to an `Append` of this term. A reply from before the node became this peer, perhaps with a

@@ -99,3 +99,29 @@ fn only_options_that_are_set_override_limits() {
 fn two_engines_share_an_option_with_the_same_name() {
     assert_eq!(union(&[FAST, EngineOption { help: "Is quicker.", ..FAST }, WINDOW]), DECLARED);
 }
+
+#[test]
+fn a_cluster_records_an_optional_option_only_while_it_is_on_and_then_demands_it_of_every_member() {
+    let optional =
+        |name, needs| EngineOption { name, help: "", kind: OptionKind::Optional { max: 9, needs }, must_agree: true };
+    let declared = [optional("hold", Some("skew")), optional("skew", None)];
+    let parse = |text: &str| EngineOptions::parse(&declared, &Vec::from_iter(text.split(' ').map(str::to_owned)));
+    assert_eq!(parse("hold=3"), Err(OptionError::Incomplete { name: "hold", needed: "skew" }));
+    assert_eq!(AgreedOptions::for_new_cluster(&declared, &parse("hold=0").unwrap()), AgreedOptions::default());
+
+    let agreed = AgreedOptions::for_new_cluster(&declared, &parse("hold=3 skew=1").unwrap());
+    assert_eq!(agreed.assignments(), ["hold=3", "skew=1"]);
+    assert_eq!(agreed.apply_to(&declared, EngineOptions::default()), parse("hold=3 skew=1"));
+    assert_eq!(
+        agreed.apply_to(&declared[1..], EngineOptions::default()),
+        Err(OptionError::Lacking { name: "hold".into() })
+    );
+    assert_eq!(agreed.check_named(&agreed.assignments()), Ok(()));
+    assert_eq!(
+        agreed.check_named(&["skew=1".into()]),
+        Err(OptionError::NotNamed { assignments: vec!["hold=3".into()] })
+    );
+    // Version 0.1 decodes only names of lower-case letters, digits and hyphens.
+    let stored: BTreeMap<String, OptionValue> = crate::codec::decode(&crate::codec::encode(&agreed).unwrap()).unwrap();
+    assert_eq!(Vec::from_iter(stored.keys()), ["!hold", "!skew"]);
+}

@@ -43,6 +43,39 @@ pub enum OptionError {
         /// The value with which the cluster was bootstrapped.
         agreed: OptionValue,
     },
+    /// An option is on, but an option that it [needs](OptionKind::Optional) is off.
+    #[error("the engine option {name} needs the option {needed}; set both, or neither")]
+    Incomplete {
+        /// The name of the option that is on.
+        name: &'static str,
+        /// The name of the option that is off.
+        needed: &'static str,
+    },
+    /// An option cannot be combined with another setting.
+    #[error("the engine option {name} conflicts with {other}, because {reason}; leave one of them out")]
+    Conflict {
+        /// The name of the option.
+        name: &'static str,
+        /// The other setting.
+        other: &'static str,
+        /// Why they conflict.
+        reason: &'static str,
+    },
+    /// A node wants to join, but has not shown that its build has the options on which the cluster depends.
+    #[error(
+        "every member of this cluster needs the engine options {}; start the node with them, and with a build that has them",
+        .assignments.join(" and ")
+    )]
+    NotNamed {
+        /// The options that the node has not named, each as `NAME=VALUE`.
+        assignments: Vec<String>,
+    },
+    /// The cluster depends on an option that this build or engine does not have.
+    #[error("this cluster was bootstrapped with the engine option {name}, which this build lacks; run a later build")]
+    Lacking {
+        /// The name of the option.
+        name: String,
+    },
 }
 
 fn list(declared: &[EngineOption]) -> String {
@@ -60,7 +93,7 @@ impl EngineOptions {
     ///
     /// # Errors
     /// [`OptionError`] for the first assignment that names no `declared` option, or whose value is missing or not
-    /// allowed.
+    /// allowed, and for an option that needs a further option.
     pub fn parse(declared: &[EngineOption], assignments: &[String]) -> Result<EngineOptions, OptionError> {
         let mut options = EngineOptions::default();
         for assignment in assignments {
@@ -68,6 +101,14 @@ impl EngineOptions {
             let unknown = || OptionError::Unknown { name: name.to_owned(), declared: declared.to_vec() };
             let option = declared.iter().find(|option| option.name == name).ok_or_else(unknown)?;
             options.set(option, option.parse(text)?);
+        }
+        let is_on = |option: &&EngineOption| options.get(option) != option.default_value();
+        for option in declared.iter().filter(is_on) {
+            if let OptionKind::Optional { needs: Some(needed), .. } = option.kind
+                && !declared.iter().filter(is_on).any(|other| other.name == needed)
+            {
+                return Err(OptionError::Incomplete { name: option.name, needed });
+            }
         }
         Ok(options)
     }
@@ -92,6 +133,7 @@ impl fmt::Display for OptionKind {
         match self {
             OptionKind::Bool { .. } => f.write_str("true or false"),
             OptionKind::Number { min, max, .. } => write!(f, "a number from {min} to {max}"),
+            OptionKind::Optional { max, .. } => write!(f, "a number up to {max}, or 0 for off"),
         }
     }
 }

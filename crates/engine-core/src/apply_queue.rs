@@ -30,6 +30,8 @@ pub struct ApplyQueue {
     last: LogIndex,
     // Whether `last` leaves out no-ops at the end of the log.
     ignores_noops: bool,
+    // Later entries are held for local reads, even if they are committed.
+    held_after: LogIndex,
     emitted: LogIndex,
     applied: LogIndex,
     cache: EntryCache,
@@ -56,6 +58,7 @@ impl ApplyQueue {
             commit: applied,
             last: last.max(applied),
             ignores_noops: false,
+            held_after: LogIndex(u64::MAX),
             emitted: applied,
             applied,
             cache,
@@ -100,7 +103,7 @@ impl ApplyQueue {
     /// Returns whether some committed entries are not yet durable in this node's log, which means that a quorum is
     /// making progress without this disk.
     pub fn waits_for_disk(&self) -> bool {
-        self.ready_through() < self.commit
+        self.durable_through() < self.commit
     }
 
     /// Returns whether `id` belongs to a log read of this queue.
@@ -143,8 +146,18 @@ impl ApplyQueue {
         self.commit = self.commit.max(index);
     }
 
-    /// Returns the last index that is both committed and durable in this node's log.
+    /// Emits no entry after `index`, until this method is called again. [Local reads](crate::local_reads) need that.
+    pub fn hold_after(&mut self, index: LogIndex) {
+        self.held_after = index;
+    }
+
+    /// Returns the last index that may be emitted.
     fn ready_through(&self) -> LogIndex {
+        self.durable_through().min(self.held_after)
+    }
+
+    /// Returns the last index that is both committed and durable in this node's log.
+    fn durable_through(&self) -> LogIndex {
         self.first_volatile().map_or(self.commit, |volatile| volatile.previous().min(self.commit))
     }
 

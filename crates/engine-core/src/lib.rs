@@ -1,8 +1,9 @@
 //! The parts that consensus protocols share. Nothing in this crate does I/O.
 //!
 //! [`ProtocolEngine`] turns a [`Protocol`](consensus_api::Protocol) into an [`Engine`](consensus_api::Engine). It adds
-//! request [`forwarding`], the delivery of committed entries ([`apply_queue`]), the log time ([`log_ticker`]) and
-//! the rules by which a leader gives up its leadership.
+//! request [`forwarding`], the delivery of committed entries ([`apply_queue`]), the log time ([`log_ticker`]),
+//! the rules by which a leader gives up its leadership, and two options for clusters across regions: [`direct_acks`] and
+//! [`local_reads`].
 //! [`Switchable`] combines protocols, so that a running cluster can switch between them.
 //! A [`Variation`] changes a part of an existing protocol.
 //! A [`Registry`] gives a protocol to a tool.
@@ -21,12 +22,14 @@
 pub mod apply_queue;
 pub mod commit_notice;
 pub mod detector;
+pub mod direct_acks;
 pub mod election_guard;
 pub mod entry_cache;
 pub mod forwarding;
 pub mod inflights;
 pub mod leader_transfer;
 pub mod lease;
+pub mod local_reads;
 pub mod log_ticker;
 pub mod log_writer;
 pub mod membership_log;

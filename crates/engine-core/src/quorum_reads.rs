@@ -17,12 +17,17 @@
 //!
 //! An entry that is reported but not committed delays the read. A voter outside the first quorum may report a lower
 //! index, and so may a later round. The lowest read index counts, because every report was made after the read had
-//! arrived. The query is therefore repeated while reads wait. One round is in flight at a time.
+//! arrived. The query is therefore repeated while reads wait.
+//!
+//! Reads wait for the round in flight, but rounds to a distant quorum [overlap](crate::reads). A report counts only in its
+//! own round. It may precede the reads of a later round, and so miss a write that they must see.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use consensus_api::{LogIndex, Membership, MonoTime, NodeId, ReadState, WriteQuorum};
+
+use crate::reads::{OPEN_ROUNDS_MAX, OverlapTimer};
 
 /// The reading node's view of the log.
 pub trait LogView {
@@ -45,8 +50,11 @@ pub struct QuorumReads {
     config_version: u64,
     // When the current round's query was last sent; `None` if there is no current round.
     sent_at: Option<MonoTime>,
+    overlap: OverlapTimer,
     // The reports of the current round.
-    reports: BTreeMap<NodeId, LogIndex>,
+    reports: Reports,
+    // The earlier rounds that have no quorum yet, oldest first.
+    earlier: VecDeque<EarlierRound>,
     // The commit index of each node that has reported.
     commits: BTreeMap<NodeId, LogIndex>,
     // The batches that wait for the next round.
@@ -55,6 +63,16 @@ pub struct QuorumReads {
     querying: Vec<u64>,
     // The batches that wait until their read index is committed. The indexes never decrease.
     indexed: VecDeque<(LogIndex, u64)>,
+}
+
+type Reports = BTreeMap<NodeId, LogIndex>;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct EarlierRound {
+    round: u64,
+    reports: Reports,
+    has_new_report: bool,
+    batches: Vec<u64>,
 }
 
 impl QuorumReads {
@@ -68,9 +86,14 @@ impl QuorumReads {
         self.queued.is_empty() && self.querying.is_empty() && self.indexed.is_empty()
     }
 
-    /// Returns the latest round. Reports from other rounds, or from an earlier boot, must not be recorded.
+    /// Returns the latest round.
     pub fn round(&self) -> u64 {
         self.round
+    }
+
+    /// Returns whether reports of this round may be recorded. Reports that an earlier boot has requested may not.
+    pub fn awaits(&self, round: u64) -> bool {
+        round == self.round || self.earlier.iter().any(|earlier| earlier.round == round)
     }
 
     /// Returns the highest report of the current round, if the round has no read index yet.
@@ -90,10 +113,13 @@ impl QuorumReads {
     ) -> Option<u64> {
         self.apply_reports(view);
         let is_open = self.sent_at.is_some() && self.read_index(view).is_none();
+        if self.sent_at.is_some() && !is_open {
+            self.overlap.record_quorum(now);
+        }
         self.start_or_repeat((now, repeat_after), own, is_open).then_some(self.round)
     }
 
-    /// Starts the next round if reads need it and the current round is not `open`, that is, not waiting for a quorum.
+    /// Starts the next round if reads need it, unless they should wait for the quorum of a current round that is `open`.
     /// Returns whether to send a query, either for the new round or as a retry.
     fn start_or_repeat(
         &mut self,
@@ -101,9 +127,15 @@ impl QuorumReads {
         own: Option<(NodeId, LogIndex)>,
         open: bool,
     ) -> bool {
-        let is_late = now >= self.deadline(repeat_after);
-        if !open && (!self.queued.is_empty() || !self.indexed.is_empty() && is_late) {
+        let is_late = now >= self.repeat_deadline(repeat_after);
+        let overlaps = open && now >= self.overlap_deadline();
+        if overlaps {
+            let (reports, batches) = (std::mem::take(&mut self.reports), std::mem::take(&mut self.querying));
+            self.earlier.push_back(EarlierRound { round: self.round, reports, has_new_report: false, batches });
+        }
+        if overlaps || !open && (!self.queued.is_empty() || !self.indexed.is_empty() && is_late) {
             assert!(self.querying.is_empty(), "round {} was answered by a quorum and not counted", self.round);
+            self.overlap.start_round(now);
             self.round += 1;
             self.querying = std::mem::take(&mut self.queued);
             self.reports = own.into_iter().collect();
@@ -117,25 +149,37 @@ impl QuorumReads {
         true
     }
 
-    /// Records that the node holds no committed entry above `last`, in reply to the current round. The node's lowest
+    /// Records that the node holds no committed entry above `last`, in reply to `round`. The node's lowest
     /// report counts; otherwise a steady flow of writes could keep the round open.
     ///
     /// `configs` are the configurations that may be in effect. The report is ignored unless they name exactly one disk
     /// for the node. Otherwise the connection may lead to a new disk, whose report must not count for the old disk.
     /// Returns whether the report counts.
+    ///
+    /// # Panics
+    /// Unless the reads [await](Self::awaits) the round.
     pub fn record_report<'a>(
         &mut self,
-        node: NodeId,
+        (node, round): (NodeId, u64),
         last: LogIndex,
         configs: impl IntoIterator<Item = &'a Membership>,
     ) -> bool {
         let mut stores = configs.into_iter().filter_map(|members| Some(members.members.get(&node)?.store));
         let has_one_disk = stores.next().is_some_and(|first| stores.all(|store| store == first));
         if has_one_disk {
-            let report = self.reports.entry(node).or_insert(last);
+            let report = self.reports_of(round).entry(node).or_insert(last);
             *report = last.min(*report);
         }
         has_one_disk
+    }
+
+    fn reports_of(&mut self, round: u64) -> &mut Reports {
+        let Some(earlier) = self.earlier.iter_mut().find(|earlier| earlier.round == round) else {
+            assert_eq!(round, self.round, "a report of a round that has ended");
+            return &mut self.reports;
+        };
+        earlier.has_new_report = true;
+        &mut earlier.reports
     }
 
     /// Records a node's commit index, for [`catch_up_source`](Self::catch_up_source).
@@ -152,6 +196,7 @@ impl QuorumReads {
     /// Discards the report of a node that has rejoined with a new disk.
     pub fn forget(&mut self, node: NodeId) {
         self.reports.remove(&node);
+        self.earlier.iter_mut().for_each(|earlier| earlier.reports.retain(|it, _| *it != node));
         self.commits.remove(&node);
     }
 
@@ -162,8 +207,10 @@ impl QuorumReads {
             return;
         }
         let indexed = self.indexed.drain(..).map(|(_, context)| context);
-        let queued = indexed.chain(self.querying.drain(..)).chain(self.queued.drain(..)).collect();
-        *self = QuorumReads { round: self.round, config_version: committed.version, queued, ..QuorumReads::default() };
+        let earlier = self.earlier.drain(..).flat_map(|earlier| earlier.batches);
+        let queued = indexed.chain(earlier).chain(self.querying.drain(..)).chain(self.queued.drain(..)).collect();
+        let (round, overlap) = (self.round, self.overlap);
+        *self = QuorumReads { round, overlap, config_version: committed.version, queued, ..QuorumReads::default() };
     }
 
     /// Returns the node from which to fetch the committed entries after `commit`, and its commit index. Picks `avoided`
@@ -174,27 +221,32 @@ impl QuorumReads {
         best.map(|(node, known)| (*node, *known))
     }
 
-    /// Applies the current round's reports to the reads that arrived before it.
+    /// Gives the read index of each round that has a quorum to the reads that arrived before that round.
     fn apply_reports(&mut self, view: &impl LogView) {
+        while let Some(at) = self.earlier.iter().position(|earlier| earlier.has_new_report) {
+            self.earlier[at].has_new_report = false;
+            if let Some(read_index) = lowest_index(&self.earlier[at].reports, view) {
+                self.end_earlier_rounds(at + 1, read_index);
+            }
+        }
         let Some(read_index) = self.read_index(view) else { return };
+        self.end_earlier_rounds(self.earlier.len(), read_index);
+        self.indexed.extend(self.querying.drain(..).map(|context| (read_index, context)));
+    }
+
+    /// Gives a read index to the batches of the `count` oldest rounds, and to the earlier batches that have a higher index.
+    fn end_earlier_rounds(&mut self, count: usize, read_index: LogIndex) {
         for (index, _) in self.indexed.iter_mut().rev().take_while(|(index, _)| *index > read_index) {
             *index = read_index;
         }
-        self.indexed.extend(self.querying.drain(..).map(|context| (read_index, context)));
+        let batches = self.earlier.drain(..count).flat_map(|earlier| earlier.batches);
+        self.indexed.extend(batches.map(|context| (read_index, context)));
     }
 
     /// Returns the lowest index, from the commit index on, for which an election quorum of the next index has reported
     /// at most that index in the current round.
     pub fn read_index(&self, view: &impl LogView) -> Option<LogIndex> {
-        let mut candidates: Vec<LogIndex> = self.reports.values().map(|report| view.commit().max(*report)).collect();
-        candidates.sort_unstable();
-        let within = |node: NodeId, limit: LogIndex| self.reports.get(&node).is_some_and(|report| *report <= limit);
-        candidates.into_iter().find(|limit| {
-            let members = view.config_at(limit.next());
-            members.is_some_and(|members| {
-                members.quorums().for_elections(view.write_quorum()).reached(|node| within(node, *limit))
-            })
-        })
+        lowest_index(&self.reports, view)
     }
 
     /// Removes and returns the batches whose read index is committed.
@@ -211,11 +263,34 @@ impl QuorumReads {
         highest.filter(|index| *index > commit).unwrap_or_default()
     }
 
-    /// Returns when to repeat the query. The deadline also applies if all reads are queued: the reads of the current
-    /// round may have been served already, and its queries lost.
+    /// Returns when to repeat the query, or to start an overlapping round.
     pub fn deadline(&self, repeat_after: Duration) -> MonoTime {
+        self.repeat_deadline(repeat_after).min(self.overlap_deadline())
+    }
+
+    /// This deadline also applies if all reads are queued: the reads of the current round may have been served already,
+    /// and its queries lost.
+    fn repeat_deadline(&self, repeat_after: Duration) -> MonoTime {
         if self.is_idle() { MonoTime::NEVER } else { self.sent_at.unwrap_or_default() + repeat_after }
     }
+
+    /// Returns when queued reads start a round although the current round has no quorum, or [`MonoTime::NEVER`].
+    pub fn overlap_deadline(&self) -> MonoTime {
+        let is_wanted = !self.queued.is_empty() && self.earlier.len() + 1 < OPEN_ROUNDS_MAX;
+        if is_wanted { self.overlap.deadline() } else { MonoTime::NEVER }
+    }
+}
+
+fn lowest_index(reports: &Reports, view: &impl LogView) -> Option<LogIndex> {
+    let mut candidates: Vec<LogIndex> = reports.values().map(|report| view.commit().max(*report)).collect();
+    candidates.sort_unstable();
+    let within = |node: NodeId, limit: LogIndex| reports.get(&node).is_some_and(|report| *report <= limit);
+    candidates.into_iter().find(|limit| {
+        let members = view.config_at(limit.next());
+        members.is_some_and(|members| {
+            members.quorums().for_elections(view.write_quorum()).reached(|node| within(node, *limit))
+        })
+    })
 }
 
 #[cfg(test)]
@@ -223,6 +298,7 @@ mod tests {
     use consensus_api::{Member, StoreId};
 
     use super::*;
+    use crate::reads::OVERLAP_AFTER;
 
     struct View<'a> {
         commit: LogIndex,
@@ -264,15 +340,15 @@ mod tests {
         assert!(next_query(&mut reads, 10, false));
         reads.apply_reports(&view_of(&voters));
         assert_eq!(reads.querying, [1], "one node is not a quorum");
-        reads.record_report(NodeId(2), LogIndex(12), [&voters]);
+        reads.record_report((NodeId(2), reads.round), LogIndex(12), [&voters]);
         reads.apply_reports(&view_of(&voters));
         assert_eq!(reads.indexed, [(LogIndex(12), 1)]);
-        reads.record_report(NodeId(3), LogIndex(9), [&voters]);
+        reads.record_report((NodeId(3), reads.round), LogIndex(9), [&voters]);
         reads.apply_reports(&view_of(&voters));
         assert_eq!(reads.indexed, [(LogIndex(10), 1)]);
         reads.push(2);
         assert!(next_query(&mut reads, 15, false));
-        reads.record_report(NodeId(2), LogIndex(14), [&voters]);
+        reads.record_report((NodeId(2), reads.round), LogIndex(14), [&voters]);
         reads.apply_reports(&view_of(&voters));
         assert_eq!(reads.indexed, [(LogIndex(10), 1), (LogIndex(15), 2)]);
         assert_eq!(reads.take_ready(&View { commit: LogIndex(12), members: &voters }).count(), 1);
@@ -284,7 +360,7 @@ mod tests {
         let mut reads = QuorumReads::default();
         reads.push(1);
         assert!(next_query(&mut reads, 10, false));
-        reads.record_report(NodeId(2), LogIndex(10), [&voters]);
+        reads.record_report((NodeId(2), reads.round), LogIndex(10), [&voters]);
         reads.forget(NodeId(2));
         reads.apply_reports(&view_of(&voters));
         assert_eq!(reads.querying, [1]);
@@ -295,7 +371,8 @@ mod tests {
         let (old, mut new) = (voters(&[1, 2, 3]), voters(&[1, 2, 4]));
         new.members.entry(NodeId(2)).and_modify(|member| member.store = StoreId(2));
         let mut reads = QuorumReads::default();
-        let counts = [1, 2, 3, 4, 5].map(|node| reads.record_report(NodeId(node), LogIndex(10), [&old, &new]));
+        let counts =
+            [1, 2, 3, 4, 5].map(|node| reads.record_report((NodeId(node), reads.round), LogIndex(10), [&old, &new]));
         assert_eq!(counts, [true, false, true, true, false]);
         assert_eq!(reads.reports.into_keys().collect::<Vec<_>>(), [1, 3, 4].map(NodeId));
     }
@@ -307,7 +384,7 @@ mod tests {
         reads.observe_config(&voters);
         reads.push(1);
         assert!(next_query(&mut reads, 10, false));
-        reads.record_report(NodeId(2), LogIndex(10), [&voters]);
+        reads.record_report((NodeId(2), reads.round), LogIndex(10), [&voters]);
         reads.apply_reports(&view_of(&voters));
         reads.observe_config(&voters);
         assert_eq!(reads.indexed, [(LogIndex(10), 1)]);
@@ -321,7 +398,7 @@ mod tests {
         let mut reads = QuorumReads::default();
         reads.push(1);
         assert!(reads.start_or_repeat((MonoTime::default(), Duration::from_millis(1)), None, false));
-        reads.record_report(NodeId(2), LogIndex(10), [&voters]);
+        reads.record_report((NodeId(2), reads.round), LogIndex(10), [&voters]);
         reads.apply_reports(&view_of(&voters));
         assert_eq!(reads.querying, [1]);
         let later = MonoTime::from_micros(1000);
@@ -338,6 +415,25 @@ mod tests {
         reads.push(2);
         assert!(!next_query(&mut reads, 1, true), "one round at a time");
         assert_eq!((&reads.querying, &reads.queued), (&vec![1], &vec![2]));
+    }
+
+    #[test]
+    fn a_report_counts_only_for_the_reads_that_arrived_before_its_round() {
+        let (voters, mut reads, mut now) = (voters(&[1, 2, 3]), QuorumReads::default(), MonoTime::default());
+        let query = |reads: &mut QuorumReads, context, now| {
+            reads.push(context);
+            reads.next_query(&view_of(&voters), (now, Duration::from_secs(1)), Some((NodeId(1), LogIndex(10))))
+        };
+        for round in 1..=OPEN_ROUNDS_MAX as u64 {
+            now = now + OVERLAP_AFTER;
+            assert_eq!(query(&mut reads, round, now), Some(round));
+        }
+        assert_eq!(query(&mut reads, 100, now + OVERLAP_AFTER), None, "too many rounds are open");
+        // The reports of the first round are lost.
+        reads.record_report((NodeId(2), 2), LogIndex(11), [&voters]);
+        reads.apply_reports(&view_of(&voters));
+        assert_eq!(reads.indexed, [(LogIndex(11), 1), (LogIndex(11), 2)]);
+        assert!(!reads.awaits(2) && reads.awaits(3));
     }
 
     /// Checks every set of reports that five voters may have given.

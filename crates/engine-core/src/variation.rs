@@ -13,9 +13,9 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use consensus_api::{
-    EngineConfig, EngineError, EngineInfo, EngineName, EngineOption, EngineStatus, Leadership, LogTime, Membership,
-    MonoTime, NodeId, Payload, Protocol, ProtocolInput, ProtocolOutput, ReadMode, Recovered, Rejection, RequestId,
-    Rollback,
+    EngineConfig, EngineError, EngineInfo, EngineName, EngineOption, EngineStatus, Leadership, LogId, LogIndex,
+    LogTime, Membership, MonoTime, NodeId, Payload, Protocol, ProtocolInput, ProtocolOutput, QuorumView, ReadMode,
+    Recovered, Rejection, RequestId, Rollback,
 };
 
 /// The messages of the variation `V`, which are the messages of its base protocol.
@@ -156,5 +156,13 @@ impl<V: Variation> Protocol for Varied<V> {
 
     fn read_mode(&self, mode: ReadMode) -> Option<ReadMode> {
         self.base.read_mode(mode)
+    }
+
+    fn quorum_view(&self) -> Option<QuorumView<'_>> {
+        self.base.quorum_view()
+    }
+
+    fn committed_at_most(&self, last: LogId) -> LogIndex {
+        self.base.committed_at_most(last)
     }
 }

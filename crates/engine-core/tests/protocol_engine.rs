@@ -151,7 +151,7 @@ fn commit(node: &mut Tested) {
 fn forwarded(node: &mut Tested) -> Vec<(u64, Forwarded)> {
     let forwarded = |(to, message)| match message {
         EngineMessage::Forwarded(forwarded) => Some((to, forwarded)),
-        EngineMessage::Protocol(_) | EngineMessage::Probe(_) => None,
+        _ => None,
     };
     node.sent_any().into_iter().filter_map(forwarded).collect()
 }

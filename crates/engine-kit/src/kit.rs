@@ -84,7 +84,7 @@ impl<R: Rules> Protocol for Kit<R> {
         match input {
             ProtocolInput::Clock { log_time } => return self.proposals.log_time = log_time,
             ProtocolInput::DiskStalled { is_stalled } => return self.election.is_disk_stalled = is_stalled,
-            ProtocolInput::Tick | ProtocolInput::ResumeLeadership => {}
+            ProtocolInput::Tick | ProtocolInput::ResumeLeadership | ProtocolInput::Stored { .. } => {}
             ProtocolInput::Message { from, message } => self.on_message(from, message),
             ProtocolInput::ReadIndex { context, .. } => self.reads.push(context),
             ProtocolInput::Campaign => self.claim(),
@@ -129,7 +129,8 @@ impl<R: Rules> Protocol for Kit<R> {
 
     fn deadline(&self) -> MonoTime {
         let next_step = if self.inbox.is_empty() { MonoTime::NEVER } else { self.cx.now + Duration::from_micros(1) };
-        self.heartbeat_at.min(self.election.deadline()).min(next_step)
+        let next_round = if self.loading.is_none() { self.reads.overlap_deadline() } else { MonoTime::NEVER };
+        self.heartbeat_at.min(self.election.deadline()).min(next_step).min(next_round)
     }
 
     fn leadership(&self) -> Leadership {
@@ -179,7 +180,7 @@ impl<R: Rules> Protocol for Kit<R> {
         match mode {
             ReadMode::Index | ReadMode::Quorum => Some(ReadMode::Quorum),
             ReadMode::Log => Some(ReadMode::Log),
-            ReadMode::Lease => None,
+            ReadMode::Lease | ReadMode::Local => None,
         }
     }
 }

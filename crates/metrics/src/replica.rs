@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use consensus_api::{ReplicaStatus, Role, StoreCounts};
+use consensus_api::{ClockState, Diagnostics, ReplicaStatus, Role, StoreCounts};
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 use replica::{ITERATIONS, ReplicaCounts};
@@ -19,6 +19,7 @@ pub fn encode_replica(
     counts: &ReplicaCounts,
 ) -> fmt::Result {
     encode_state(encoder, status, counts)?;
+    encode_diagnostics(encoder, &status.diagnostics)?;
     encode_queues(encoder, status, counts)?;
     encode_work(encoder, counts)
 }
@@ -44,6 +45,14 @@ fn encode_state(encoder: &mut DescriptorEncoder<'_>, status: &ReplicaStatus, cou
     let lags =
         peers.filter_map(|peer| Some((peer, engine.commit_index.0.saturating_sub(engine.progress.get(&peer)?.0))));
     gauges_by(encoder, "quorate_peer_lag_entries", "At a leader: committed entries that a peer lacks", "peer", lags)
+}
+
+fn encode_diagnostics(encoder: &mut DescriptorEncoder<'_>, diagnostics: &Diagnostics) -> fmt::Result {
+    let Some(local) = diagnostics.local_reads else { return Ok(()) };
+    let is_trusted = u64::from(local.clock == ClockState::Trusted);
+    gauge(encoder, "quorate_clock_trusted", "1 if this node trusts its clock for local reads", is_trusted)?;
+    counter(encoder, "quorate_local_reads", "Read barriers that were served from the voters' reports", local.served)?;
+    counter(encoder, "quorate_local_read_fallbacks", "Local read barriers that have asked a quorum", local.fallbacks)
 }
 
 fn encode_queues(encoder: &mut DescriptorEncoder<'_>, status: &ReplicaStatus, counts: &ReplicaCounts) -> fmt::Result {

@@ -156,6 +156,11 @@ impl AdmissionControl {
         state.window.sync_time.on_write(bytes, duration);
     }
 
+    /// Records how long a proposal takes according to the measured round trips.
+    pub(crate) fn on_path_delay(&self, delay: Duration) {
+        self.0.lock().window.path_delay = delay;
+    }
+
     /// Records that this ballot has a leader.
     pub(crate) fn on_leader(&self, ballot: Ballot) {
         let (now, mut state) = (Instant::now(), self.0.lock());

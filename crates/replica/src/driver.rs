@@ -20,9 +20,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use consensus_api::{
-    AppliedMembership, Engine, EngineName, EngineSet, EngineStatus, Input, LogId, LogIndex, LogRead, Membership,
-    MonoTime, NodeId, Outgoing, ReadMode, Record, Rejected, Rejection, RequestId, Role, RoleChange, SendSnapshot,
-    SharedEntry, Transport, Write, WriteId, codec,
+    AppliedMembership, ClockState, Diagnostics, Engine, EngineName, EngineSet, EngineStatus, Input, LogId, LogIndex,
+    LogRead, Membership, MonoTime, NodeId, Outgoing, ReadMode, Record, Rejected, Rejection, RequestId, Role,
+    RoleChange, SendSnapshot, SharedEntry, Transport, Write, WriteId, codec,
 };
 use parking_lot::Mutex;
 use runtime::worker;
@@ -66,6 +66,7 @@ pub(crate) enum Request {
 const INPUTS_PER_BATCH_MAX: usize = 8192;
 /// The task runs at least this often, which shows that it is alive.
 const WAIT_MAX: Duration = Duration::from_secs(1);
+const DIAGNOSTICS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The engine's task, with its channels.
 pub(crate) struct Driver<E: Engine> {
@@ -92,6 +93,8 @@ pub(crate) struct Driver<E: Engine> {
     pub(crate) rollbacks: RollbackCheck,
     /// When the hashes and the summary of the log were last sent.
     pub(crate) hashes_sent_at: MonoTime,
+    pub(crate) diagnostics_due: MonoTime,
+    pub(crate) wall_clock: clock::WallClockReader,
 }
 
 /// The maximum size of the entries that wait for this node's disk; above it, the node rejects its own clients'
@@ -156,6 +159,7 @@ pub(crate) struct SharedStatus {
     pub(crate) watchdog: Arc<Watchdog>,
     pub(crate) wanted_replies: Arc<WantedReplies>,
     pub(crate) admission: Arc<AdmissionControl>,
+    pub(crate) diagnostics: Arc<Mutex<Arc<Diagnostics>>>,
     pub(crate) versions: Arc<Versions>,
     pub(crate) formats: Arc<Versions>,
 }
@@ -178,6 +182,7 @@ impl SharedStatus {
             is_quorum_silent: watch::Sender::default(),
             leader_lost_at: Arc::default(),
             formats: Arc::default(),
+            diagnostics: Arc::default(),
             applied_membership,
             counters,
             watchdog,
@@ -239,12 +244,22 @@ impl<E: Engine> Driver<E> {
             }
             // Read the clock after the whole batch has arrived, so that the engine notices a pause of the process
             // before it responds to anything.
-            let now = clock::now();
+            let now = self.read_clocks();
             self.step(now, batch).await?;
             // After a pause of the process, a request may come before the timer that is overdue.
             let began = now.min(since + wait);
             self.shared.watchdog.end(iteration, began);
         }
+    }
+
+    /// Returns the monotonic time. An engine that needs the wall clock gets its reading first.
+    fn read_clocks(&mut self) -> MonoTime {
+        if !self.core.engine().needs_wall_clock() {
+            return clock::now();
+        }
+        let (now, reading) = self.wall_clock.read();
+        self.core.step(now, reading);
+        now
     }
 
     /// Steps the engine through the inputs, and dispatches the effects.
@@ -313,6 +328,26 @@ impl<E: Engine> Driver<E> {
         if now.since(self.hashes_sent_at) >= SEND_INTERVAL {
             self.hashes_sent_at = now;
             self.send_reports();
+        }
+        if now >= self.diagnostics_due {
+            self.diagnostics_due = now + DIAGNOSTICS_INTERVAL;
+            self.publish_diagnostics();
+        }
+    }
+
+    fn publish_diagnostics(&self) {
+        let diagnostics = Arc::new(self.core.engine().diagnostics());
+        self.shared.admission.on_path_delay(diagnostics.proposal_delay.unwrap_or_default());
+        let before = std::mem::replace(&mut *self.shared.diagnostics.lock(), diagnostics.clone());
+        let clock_of = |it: &Diagnostics| it.local_reads.map(|local| local.clock);
+        match clock_of(&diagnostics).filter(|clock| clock_of(&before) != Some(*clock)) {
+            Some(ClockState::Trusted) => tracing::info!("the clock is trusted, so reads are local"),
+            None | Some(ClockState::Starting) => {}
+            Some(clock) => tracing::warn!(
+                clock = clock.name(),
+                "the clock is not trusted, so local reads ask a quorum; check that a time daemon keeps the clock's error \
+                 below half of local-reads-clock-skew-ms"
+            ),
         }
     }
 

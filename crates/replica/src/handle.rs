@@ -360,7 +360,7 @@ impl ReplicatedLog for Replica {
         let awaits = if mode == ReadMode::Log { Awaits::Entry } else { Awaits::Index };
         let deadline = since + timeout;
         let request = |id| Request::Read { id, mode };
-        let mut needs_leader = mode != ReadMode::Quorum;
+        let mut needs_leader = !matches!(mode, ReadMode::Quorum | ReadMode::Local);
         loop {
             let response = if needs_leader {
                 self.request_leader(deadline, timeout, awaits, request).await?
@@ -390,6 +390,7 @@ impl ReplicatedLog for Replica {
         let mut status = ReplicaStatus::new(engine_name, self.node, engine);
         (status.applied_index, status.snapshot_index) = (applied_index, snapshot_index);
         status.members_version = self.shared.versions.lowest(self.node, &status.engine.membership, clock::now);
+        status.diagnostics = self.shared.diagnostics.lock().clone();
         status.stalls = self.shared.watchdog.stalls();
         status.is_quorum_silent = *self.shared.is_quorum_silent.borrow();
         status

@@ -236,6 +236,8 @@ pub fn start<E: Engine>(config: ReplicaConfig, parts: Parts) -> Result<Replica, 
         consistency: ConsistencyCheck::new(node, version, (&applied).into()),
         rollbacks,
         hashes_sent_at: MonoTime::default(),
+        diagnostics_due: Default::default(),
+        wall_clock: Default::default(),
     };
     let driver = runtime::spawn(driver.run());
     runtime::spawn(supervise(driver, transport, workers, shutdown, pending.clone(), stopped_sender, receiver_task));

@@ -4,6 +4,7 @@ mod instant;
 #[cfg(feature = "net")]
 mod precise;
 mod sleep;
+mod wall_clock;
 
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
@@ -15,6 +16,7 @@ pub use self::instant::{Instant, since_boot};
 #[cfg(feature = "net")]
 pub use self::precise::PreciseTimer;
 pub use self::sleep::{Sleep, sleep, sleep_until};
+pub use self::wall_clock::{since_epoch, wall_clock_error_max};
 
 /// The error of a [`timeout`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

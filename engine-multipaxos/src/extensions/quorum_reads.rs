@@ -159,16 +159,16 @@ impl MultiPaxosProtocol {
         if let Some(catch_up) = &mut self.catch_up {
             catch_up.record_read_report(from);
         }
-        if (report.boot, report.round) != (self.config.boot, self.quorum_reads.round()) {
+        if report.boot != self.config.boot || !self.quorum_reads.awaits(report.round) {
             return;
         }
         let configs = [self.log.current_config(), &self.log.configs().committed().latest].map(AsRef::as_ref);
-        self.quorum_reads.record_report(from, report.accepted_through, configs);
+        self.quorum_reads.record_report((from, report.round), report.accepted_through, configs);
         self.quorum_reads.record_commit(from, report.chosen_through);
     }
 
     /// Returns the last slot that this node has accepted, or knows to be chosen without having accepted it.
-    fn accepted_through(&self) -> LogIndex {
+    pub(crate) fn accepted_through(&self) -> LogIndex {
         self.log.last_index().max(self.log.chosen_through())
     }
 }
@@ -205,7 +205,7 @@ mod tests {
         let responses = |given: &[(u64, u64)]| {
             let mut reads = QuorumReads::default();
             for (node, slot) in given {
-                reads.record_report(NodeId(*node), LogIndex(*slot), [&old, &new]);
+                reads.record_report((NodeId(*node), 0), LogIndex(*slot), [&old, &new]);
             }
             reads
         };

@@ -85,9 +85,10 @@ impl QuePaxaProtocol {
     }
 
     pub(crate) fn on_read_report(&mut self, from: NodeId, report: ReadReport) {
-        let current = Nonce { boot: self.config.boot, number: self.quorum_reads.round() };
-        if report.nonce == current && self.is_voter_with_store(from, report.store) {
-            self.quorum_reads.record_report(from, report.last_slot, [&**self.log.config()]);
+        let Nonce { boot, number } = report.nonce;
+        if boot == self.config.boot && self.quorum_reads.awaits(number) && self.is_voter_with_store(from, report.store)
+        {
+            self.quorum_reads.record_report((from, number), report.last_slot, [&**self.log.config()]);
         }
     }
 }

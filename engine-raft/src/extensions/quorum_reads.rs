@@ -105,16 +105,16 @@ impl RaftProtocol {
 
     pub(crate) fn on_read_report(&mut self, from: NodeId, report: ReadReport) {
         self.catch_up.record_contact(from, self.now);
-        if (report.boot, report.round) == (self.config.boot, self.quorum_reads.round()) {
+        if report.boot == self.config.boot && self.quorum_reads.awaits(report.round) {
             let configs = self.log.configs().iter().map(AsRef::as_ref);
-            if self.quorum_reads.record_report(from, self.committed_at_most(report.last), configs) {
+            if self.quorum_reads.record_report((from, report.round), self.report_of(report.last), configs) {
                 self.quorum_reads.record_commit(from, report.commit);
             }
         }
     }
 
     /// Returns an upper bound on the committed entries of a log that ends in `last`.
-    fn committed_at_most(&self, last: LogId) -> LogIndex {
+    pub(crate) fn report_of(&self, last: LogId) -> LogIndex {
         let commit = self.log.commit();
         let is_outdated = self.log.ballot_at(commit).is_some_and(|ballot| last.ballot.round < ballot.round);
         if is_outdated { commit } else { last.index }

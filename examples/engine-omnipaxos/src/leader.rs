@@ -26,7 +26,7 @@ pub(crate) struct Leader {
     /// The index of this leader's no-op.
     first: LogIndex,
     peers: BTreeMap<NodeId, Peer>,
-    reads: ReadQueue,
+    pub(crate) reads: ReadQueue,
     is_heartbeat_due: bool,
 }
 
@@ -140,9 +140,10 @@ impl OmniPaxosProtocol {
     pub(crate) fn send_heartbeats(&mut self) {
         let Some(leader) = &mut self.leader else { return };
         let (me, members) = (self.config.node, self.membership.clone());
-        let is_due = std::mem::take(&mut leader.is_heartbeat_due) || leader.reads.wants_round(me, members.quorums());
-        let round = is_due.then(|| leader.reads.start_round());
-        self.output.read_states.extend(leader.reads.take_confirmed(me, members.quorums()));
+        let is_due =
+            std::mem::take(&mut leader.is_heartbeat_due) || leader.reads.wants_round(me, members.quorums(), self.now);
+        let round = is_due.then(|| leader.reads.start_round(self.now));
+        self.output.read_states.extend(leader.reads.take_confirmed(me, members.quorums(), self.now));
         if let Some(round) = round {
             let (ballot, last, decided) = (self.ballot(), self.log.last().index, self.log.commit());
             members.peers_of(me).for_each(|peer| self.send(peer, Message::Heartbeat { ballot, round, last, decided }));

@@ -98,6 +98,7 @@ impl Protocol for OmniPaxosProtocol {
             ProtocolInput::Tick
             | ProtocolInput::SuspectLeader { .. }
             | ProtocolInput::ResumeLeadership
+            | ProtocolInput::Stored { .. }
             | ProtocolInput::Clock { .. } => {}
             ProtocolInput::DiskStalled { is_stalled } => {
                 self.is_disk_stalled = is_stalled;
@@ -145,7 +146,7 @@ impl Protocol for OmniPaxosProtocol {
     }
 
     fn deadline(&self) -> MonoTime {
-        self.tick_at
+        self.leader.as_ref().map_or(self.tick_at, |leader| self.tick_at.min(leader.reads.deadline()))
     }
 
     fn leadership(&self) -> Leadership {

@@ -98,6 +98,7 @@ impl Protocol for RaftRsProtocol {
             ProtocolInput::Tick
             | ProtocolInput::SuspectLeader { .. }
             | ProtocolInput::ResumeLeadership
+            | ProtocolInput::Stored { .. }
             | ProtocolInput::Clock { .. } => {}
             ProtocolInput::DiskStalled { is_stalled } => {
                 self.is_disk_stalled = is_stalled;

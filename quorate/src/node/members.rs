@@ -27,7 +27,9 @@ impl<M> Node<M> {
         if request.engine != engine.name() {
             return Err(MembershipError::OtherEngine { expected: engine.name(), found: request.engine });
         }
-        member_options(engine, &request.options.assignments(), request.write_quorum, cluster)
+        let assignments = request.options.assignments();
+        member_options(engine, &assignments, request.write_quorum, cluster)
+            .and_then(|_| Ok(cluster.options.check_named(&assignments)?))
             .map_err(|error| MembershipError::OtherSettings(Box::new(error)))?;
         let JoinRequest { node, store, .. } = *request;
         self.change_members(&[MemberChange::Add { node, address: request.address.clone(), store }]).await?;

@@ -8,6 +8,7 @@ use consensus_api::{
     AgreedOptions, EngineError, EngineOptions, InitialCluster, Limits, Member, Membership, NodeId, StoreId, StoreIdent,
     Timing, WriteQuorum, membership_change,
 };
+use engine_core::direct_acks::check_settings;
 use replica::{ReplicaError, SnapshotSettings};
 
 use super::database_folder::DatabaseFolder;
@@ -91,7 +92,9 @@ impl Settings {
 
     /// Returns the engine options that were set explicitly.
     pub(super) fn given_options(&self) -> Result<EngineOptions, StartError> {
-        Ok(EngineOptions::parse(&self.engine.engines().options(), &self.engine_options)?)
+        let options = EngineOptions::parse(&self.engine.engines().options(), &self.engine_options)?;
+        check_settings(&options, &self.timing)?;
+        Ok(options)
     }
 
     /// Returns the values that this node wants for the options on which a new cluster must agree.
@@ -101,7 +104,9 @@ impl Settings {
 
     /// Returns the engine options of this node as a member of `cluster`; see [`member_options`].
     pub(super) fn options_in(&self, cluster: &InitialCluster) -> Result<EngineOptions, StartError> {
-        member_options(self.engine, &self.engine_options, self.write_quorum, cluster)
+        let options = member_options(self.engine, &self.engine_options, self.write_quorum, cluster)?;
+        check_settings(&options, &self.timing)?;
+        Ok(options)
     }
 }
 

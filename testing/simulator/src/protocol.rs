@@ -16,8 +16,11 @@ mod variation;
 use std::fmt;
 use std::hash::Hash;
 
-use consensus_api::{Ballot, Engine, EngineName, Era, LogId, LogIndex, ReadMode, Rejected, RequestId, SharedEntry};
+use consensus_api::{
+    Ballot, BallotRange, Engine, EngineName, Era, LogId, LogIndex, NodeId, ReadMode, Rejected, RequestId, SharedEntry,
+};
 use engine_core::forwarding::{AdminRequest, Forwarded};
+use engine_core::local_reads::LocalReadsMessage;
 use engine_core::probe::Probe;
 use engine_core::{EngineMessage, ProtocolEngine};
 
@@ -276,13 +279,30 @@ impl<P: DescribedProtocol> Protocol for ProtocolEngine<P> {
             EngineMessage::Probe(Probe::Measure(_)) => "Measure".to_owned(),
             EngineMessage::Probe(Probe::Measurement(_)) => "Measurement".to_owned(),
             EngineMessage::Probe(Probe::Report(report)) => format!("ProbeReport {}", report.ballot),
+            EngineMessage::Acknowledgement(ack) => {
+                format!("DirectAck {} {}..{}", ack.run.ballot, ack.run.first, ack.run.last)
+            }
+            EngineMessage::LocalReads(LocalReadsMessage::Subscribe) => "Subscribe".to_owned(),
+            EngineMessage::LocalReads(LocalReadsMessage::Position(it)) => format!("Position last={}", it.last.index),
         }
     }
 
     fn claims(message: &Self::Message) -> DurableClaims {
         match message {
             EngineMessage::Protocol(message) => P::claims(message),
-            EngineMessage::Forwarded(_) | EngineMessage::Probe(_) => DurableClaims::nothing(),
+            EngineMessage::Acknowledgement(ack) => {
+                let BallotRange { last, ballot, .. } = ack.run;
+                let ballot = match P::FAMILIES.of(ballot.era()) {
+                    Family::Raft => ClaimedBallot::LeaderOf(ballot),
+                    // A later request of the same sync may have replaced the entry by another value of the same round.
+                    Family::QuePaxa => ClaimedBallot::AtLeast(Ballot::new(ballot.round, NodeId::NONE)),
+                    Family::Paxos | Family::General => ClaimedBallot::AtLeast(ballot),
+                };
+                DurableClaims { entries: vec![EntryClaim { index: last, ballot }], ..DurableClaims::nothing() }
+            }
+            EngineMessage::Forwarded(_) | EngineMessage::Probe(_) | EngineMessage::LocalReads(_) => {
+                DurableClaims::nothing()
+            }
         }
     }
 
@@ -293,14 +313,14 @@ impl<P: DescribedProtocol> Protocol for ProtocolEngine<P> {
     fn carried_entries(message: &Self::Message) -> Option<CarriedEntries<'_>> {
         match message {
             EngineMessage::Protocol(message) => P::carried_entries(message),
-            EngineMessage::Forwarded(_) | EngineMessage::Probe(_) => None,
+            _ => None,
         }
     }
 
     fn largest_value_bytes(message: &Self::Message) -> usize {
         match message {
             EngineMessage::Protocol(message) => P::largest_value_bytes(message),
-            EngineMessage::Forwarded(_) | EngineMessage::Probe(_) => 0,
+            _ => 0,
         }
     }
 }

@@ -17,6 +17,7 @@ mod latency;
 mod leader_changes;
 mod outcome;
 mod recorded;
+mod regional;
 mod responses;
 mod run;
 
@@ -34,6 +35,7 @@ pub(crate) use explanation::explain_with;
 pub use knobs::Knobs;
 pub use outcome::{AvailabilityCounts, Failure, Operations, Report};
 pub(crate) use recorded::record_case;
+pub use regional::Regional;
 
 use run::{Run, RunError};
 
@@ -49,6 +51,8 @@ pub struct Case {
     pub nodes: Option<u64>,
     /// Removes the guards outside the engines: see [`WorldConfig::unguarded`](crate::WorldConfig::unguarded).
     pub unguarded: bool,
+    /// An option for clusters across regions. No seed draws these by itself.
+    pub with: Option<Regional>,
 }
 
 impl Case {
@@ -72,7 +76,7 @@ impl Case {
             _ if matches!(seed % 64, 29 | 59) => Profile::Steady,
             _ => TURNS[(seed % 8) as usize],
         };
-        Case { seed, profile, nodes: None, unguarded: false }
+        Case { seed, profile, nodes: None, unguarded: false, with: None }
     }
 
     /// Draws the parameters and the faults of the run.
@@ -89,7 +93,8 @@ impl Case {
     pub fn flags(&self) -> String {
         let nodes = self.nodes.map(|nodes| format!(" --nodes {nodes}")).unwrap_or_default();
         let unguarded = if self.unguarded { " --unguarded" } else { "" };
-        format!("--profile {} --seed {}{nodes}{unguarded}", self.profile, self.seed)
+        let with = self.with.map(|option| format!(" --with {option}")).unwrap_or_default();
+        format!("--profile {} --seed {}{nodes}{unguarded}{with}", self.profile, self.seed)
     }
 }
 

@@ -55,7 +55,7 @@ pub enum ScriptError {
     NoRunningMember,
     #[error("no such message is in flight; `simulator script` without --page prints the messages that were sent")]
     NoSuchMessage,
-    #[error("unknown read mode \"{0}\"; use index, lease, log or quorum")]
+    #[error("unknown read mode \"{0}\"; use index, lease, log, quorum or local")]
     NoSuchMode(String),
     #[error("{name} is {value}; use a value from {min} to {max}")]
     OutOfRange { name: &'static str, value: u64, min: u64, max: u64 },

@@ -46,6 +46,8 @@ pub enum ReadPath {
     Log,
     /// A quorum responded, and no leader was involved.
     Quorum,
+    /// The node had the voters' positions already.
+    Local,
 }
 
 /// An event of a run. [`transcript`](crate::transcript) describes it.
@@ -196,6 +198,7 @@ counts! {
     rejected: "requests rejected",
     reads_served: "reads served",
     lease_reads: "reads served by a lease",
+    local_reads: "local reads without a wait",
     log_reads: "reads served through the log",
     quorum_reads: "reads served by a quorum without a leader",
     stale_reads: "stale reads",
@@ -303,6 +306,7 @@ impl Counts {
                 match means {
                     ReadPath::Round => {}
                     ReadPath::Lease => self.lease_reads += 1,
+                    ReadPath::Local => self.local_reads += 1,
                     ReadPath::Log => self.log_reads += 1,
                     ReadPath::Quorum => self.quorum_reads += 1,
                 }

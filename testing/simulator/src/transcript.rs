@@ -69,6 +69,7 @@ fn read_mode(mode: ReadMode) -> &'static str {
         ReadMode::Lease => "lease",
         ReadMode::Log => "log",
         ReadMode::Quorum => "quorum",
+        ReadMode::Local => "local",
     }
 }
 

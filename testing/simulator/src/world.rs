@@ -28,6 +28,7 @@ pub(crate) mod request_log;
 mod responses;
 mod snapshots;
 mod store;
+mod wall_clock;
 mod watches;
 
 use std::collections::BTreeMap;
@@ -39,6 +40,8 @@ use consensus_api::{
     Data, EngineConfig, EngineOptions, EngineStatus, Input, Limits, LogIndex, Member, Membership, MonoTime, NodeId,
     OptionValue, RequestId, Role, SeededRandom, StateMachine, StoreId, Timing, WriteQuorum,
 };
+use engine_core::direct_acks::DIRECT_ACKS;
+use engine_core::local_reads::{LOCAL_READS_CLOCK_SKEW_MS, LOCAL_READS_HOLD_MS};
 use engine_multipaxos::options::{IMMEDIATE_CHANGES, RECONFIGURATION_WINDOW};
 use replica::SnapshotSettings;
 
@@ -52,6 +55,7 @@ use self::request_log::RequestLog;
 pub(crate) use self::responses::Api;
 use self::responses::PendingRead;
 pub use self::responses::Response;
+pub use self::wall_clock::{WallClock, WallClocks};
 use crate::checks::{Checks, IdentifiedDisk, Identity, IssuedRequest, Violation};
 use crate::disk::Disk;
 use crate::faults::atlas::FaultAtlas;
@@ -83,8 +87,11 @@ pub struct WorldConfig {
     /// The share of inputs, in permille, after which a node waits for more input before it dispatches its effects.
     pub batching_permille: u64,
     pub clock_offset_max: Duration,
-    /// The maximum clock drift, in parts per million. With leases, the drift is limited to their bound.
+    /// The maximum clock drift, in parts per million. With leases or local reads, the drift is limited to their bound.
     pub drift_ppm_max: u64,
+    pub wall_clocks: WallClocks,
+    /// A node that has the option `direct-acks` off, whatever the other nodes have.
+    pub without_direct_acks: Option<NodeId>,
     pub snapshots: SnapshotSettings,
     /// The bytes of recent changes that state machines keep for watches. Snapshots contain these changes.
     pub history_bytes: u64,
@@ -127,6 +134,8 @@ impl Default for WorldConfig {
             batching_permille: 0,
             clock_offset_max: Duration::ZERO,
             drift_ppm_max: 0,
+            wall_clocks: WallClocks::default(),
+            without_direct_acks: None,
             snapshots: SnapshotSettings::on_demand(),
             history_bytes: 1_000,
             tables_lag: false,
@@ -152,6 +161,27 @@ impl WorldConfig {
         if self.commits_alone == Some(node) { WriteQuorum::from_size(Some(1)) } else { self.write_quorum }
     }
 
+    /// Switches local reads on, with the hold H and the bound δ on the skew of the clocks.
+    pub fn with_local_reads(mut self, hold_ms: u64, skew_ms: u64) -> WorldConfig {
+        self.options.set(&LOCAL_READS_HOLD_MS, OptionValue::Number(hold_ms));
+        self.options.set(&LOCAL_READS_CLOCK_SKEW_MS, OptionValue::Number(skew_ms));
+        self
+    }
+
+    /// Switches direct acknowledgements on. Nodes send them only to peers of the current version.
+    pub fn with_direct_acks(mut self) -> WorldConfig {
+        self.options.set(&DIRECT_ACKS, OptionValue::Bool(true));
+        WorldConfig { peer_version: consensus_api::PEER_VERSION, ..self }
+    }
+
+    fn options_of(&self, node: NodeId) -> EngineOptions {
+        let mut options = self.options.clone();
+        if self.without_direct_acks == Some(node) {
+            options.set(&DIRECT_ACKS, OptionValue::Bool(false));
+        }
+        options
+    }
+
     pub fn all_nodes(&self) -> u64 {
         self.nodes + self.spare_nodes
     }
@@ -160,9 +190,10 @@ impl WorldConfig {
         Membership::of_voters((1..=self.nodes).map(NodeId).map(|node| (node, member(node, first_store(node)))))
     }
 
-    /// Limits a clock's drift to the bound of the leases.
+    /// Limits a clock's drift to the bound that leases and local reads assume.
     pub(crate) fn within_bound(&self, ppm: i64) -> i64 {
-        let bound = self.timing.lease.map_or(i64::MAX, |lease| lease.clock_drift_ppm.into());
+        let of_local_reads = (self.options.number(&LOCAL_READS_HOLD_MS) > 0).then(Default::default);
+        let bound = self.timing.lease.or(of_local_reads).map_or(i64::MAX, |lease| lease.clock_drift_ppm.into());
         ppm.clamp(-bound, bound)
     }
 }
@@ -189,6 +220,7 @@ pub struct World {
     pub(crate) queue: EventQueue,
     pub(crate) checks: Checks,
     invariants: Invariants,
+    wall_clocks: BTreeMap<NodeId, WallClock>,
     pub(crate) trace: Trace,
     pub(crate) recorder: Option<Box<Recorder>>,
     pub(crate) atlas: FaultAtlas,
@@ -238,6 +270,7 @@ impl World {
             trace: Trace::new(config.trace_max),
             recorder: None,
             invariants: Invariants::new(),
+            wall_clocks: BTreeMap::new(),
             atlas: FaultAtlas::new(config.founders(), config.write_quorum),
             requested_memberships: Vec::new(),
             memberships_traced: 0,
@@ -271,7 +304,7 @@ impl World {
             timing: self.config.timing.clone(),
             limits: self.config.limits.clone(),
             write_quorum: self.config.write_quorum_of(id),
-            options: self.config.options.clone(),
+            options: self.config.options_of(id),
             first_engine: None,
         };
         let now = self.now;

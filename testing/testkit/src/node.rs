@@ -374,7 +374,7 @@ impl<P: Protocol> ProtocolNode<P> {
     pub fn sent(&mut self) -> Vec<(u64, P::Message)> {
         let of_protocol = |(to, message)| match message {
             EngineMessage::Protocol(message) => Some((to, message)),
-            EngineMessage::Forwarded(_) | EngineMessage::Probe(_) => None,
+            _ => None,
         };
         self.sent_any().into_iter().filter_map(of_protocol).collect()
     }

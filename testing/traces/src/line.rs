@@ -58,6 +58,7 @@ pub(crate) fn input<M: Serialize>(input: &ProtocolInput<M>) -> Option<Value> {
         ProtocolInput::ReadIndex { context, mode } => {
             json!({ "kind": "ReadIndex", "context": context, "mode": format!("{mode:?}") })
         }
+        ProtocolInput::Stored { run } => json!({ "kind": "Stored", "run": run }),
         ProtocolInput::Campaign => json!({ "kind": "Campaign" }),
         ProtocolInput::StepDown => json!({ "kind": "StepDown" }),
         ProtocolInput::ResumeLeadership => json!({ "kind": "ResumeLeadership" }),

@@ -11,29 +11,35 @@
 
 mod admin;
 mod deferred;
+mod direct_acks;
 mod hedged;
 mod kept_commands;
 mod leadership;
+mod local_reads;
 mod reads;
 mod requests;
 
 use consensus_api::{
-    Ballot, Effects, Engine, EngineConfig, EngineError, EngineOption, EngineSet, EngineStatus, Era, Input, Leadership,
-    LogIndex, MonoTime, Outgoing, Payload, Protocol, ProtocolInput, ProtocolOutput, Recovered, Rejection, RoleChange,
-    Rollback,
+    AppliedMembership, Ballot, Diagnostics, DuplicateFilter, Effects, Engine, EngineConfig, EngineError, EngineOption,
+    EngineSet, EngineStatus, Era, Input, Leadership, LogId, LogIndex, LogTime, MonoTime, Outgoing, Payload, Protocol,
+    ProtocolInput, ProtocolOutput, ReadMode, Recovered, Rejection, RoleChange, Rollback,
 };
 use serde::{Deserialize, Serialize};
 
 use self::deferred::DeferredCommands;
+use self::direct_acks::DirectAcks;
 use self::hedged::HedgedCommands;
 use self::kept_commands::KeptCommands;
 use self::leadership::{ApplyWait, CommitWait, Measurements, Placement, QuorumProbe, SlowLeader, Suspicion, Transfers};
 pub use self::leadership::{CRASH_HINTS, REPLACE_SLOW_LEADER, SLOW_DISK_HANDOVER};
+use self::local_reads::LocalReads;
 use self::reads::ReadBatches;
 use crate::apply_queue::ApplyQueue;
 use crate::detector::DiskActivity;
+use crate::direct_acks::Acknowledgement;
 use crate::election_guard::timing_with;
 use crate::forwarding::{AdminRequest, ForwardQueue, Forwarded, RequestDedup};
+use crate::local_reads::{LocalReadsMessage, Settings};
 use crate::log_ticker::{LogTicker, OwnStamps};
 use crate::probe::{Probe, Reports};
 
@@ -55,6 +61,10 @@ pub enum EngineMessage<M> {
     Forwarded(Forwarded),
     /// A probe or its report.
     Probe(Probe),
+    /// A direct acknowledgement, for a peer of [version](consensus_api::PEER_VERSION) 1 or later.
+    Acknowledgement(Acknowledgement),
+    /// A message of local reads, which only a cluster of version 1 or later can have.
+    LocalReads(LocalReadsMessage),
 }
 
 /// A [`Protocol`] with request routing, deduplication, read batching and an apply queue.
@@ -81,6 +91,9 @@ pub struct ProtocolEngine<P: Protocol> {
     seen_before_switch: Option<(Ballot, RequestDedup)>,
     reads: ReadBatches,
     reads_repeated_at: MonoTime,
+    // These two are `None` while their options are off.
+    direct_acks: Option<Box<DirectAcks>>,
+    local_reads: Option<Box<LocalReads>>,
     transfers: Transfers,
     placement: Placement,
     slow_leader: SlowLeader,
@@ -136,6 +149,8 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
             seen_before_switch: None,
             reads: ReadBatches::default(),
             reads_repeated_at: now,
+            direct_acks: crate::direct_acks::enabled_by(&config.options).map(|_| Box::default()),
+            local_reads: Settings::of(&config).map(|settings| Box::new(LocalReads::new(settings, applied, now))),
             transfers: Transfers::default(),
             placement: Placement::default(),
             slow_leader: SlowLeader::default(),
@@ -165,7 +180,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
         if self.rollback().is_some() {
             return;
         }
-        self.has_output |= !matches!(input, Input::Applied { .. });
+        self.has_output |= !matches!(input, Input::Applied { .. } | Input::WallClock { .. });
         if matches!(input, Input::Propose { .. } | Input::Read { .. }) {
             self.measurements.count_request();
         }
@@ -180,6 +195,13 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
             }
             Input::Message { from, message: EngineMessage::Forwarded(forwarded) } => self.on_forwarded(from, forwarded),
             Input::Message { from, message: EngineMessage::Probe(probe) } => self.on_probe(from, probe),
+            Input::Message { from, message: EngineMessage::Acknowledgement(ack) } => self.on_acknowledgement(from, ack),
+            Input::Message { from, message: EngineMessage::LocalReads(message) } => {
+                self.local_reads.iter_mut().for_each(|local| local.on_message(from, message, self.now));
+            }
+            Input::WallClock { time, error_max } => {
+                self.local_reads.iter_mut().for_each(|local| local.clock.record(self.now, time, error_max));
+            }
             Input::Propose { id, data } => self.on_propose(id, data),
             Input::Abandon { ids, fence } => self.on_abandon(&ids, fence),
             Input::Read { id, mode } => self.on_read(id, mode),
@@ -196,6 +218,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
                 self.apply_queue.persisted(write);
                 self.disk.record_persisted(write, self.now);
                 self.deferred.begin_slice();
+                self.count_own_acks(write);
                 self.step_protocol(ProtocolInput::Persisted { write });
             }
             Input::Applied { through } => self.apply_queue.applied_through(through),
@@ -204,21 +227,10 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
             }
             Input::EntriesRead { id, entries } => self.step_protocol(ProtocolInput::EntriesRead { id, entries }),
             Input::SnapshotInstalled { base, log_time, membership, duplicates } => {
-                if base.index <= self.compacted || base.index < self.apply_queue.applied() {
-                    return;
-                }
-                self.compacted = base.index;
-                self.ticker.observe_snapshot(log_time, self.now);
-                self.apply_queue.restart_after(base.index);
-                // These entries precede the snapshot.
-                self.effects.committed.clear();
-                self.kept.on_snapshot(&duplicates);
-                let before = std::mem::replace(&mut self.hedged, HedgedCommands::after(duplicates.clone()));
-                self.step_protocol(ProtocolInput::SnapshotInstalled { base, membership, duplicates });
-                self.hedged.keep_pending(&before, self.protocol.undecided_commands());
+                self.on_snapshot_installed(base, log_time, membership, duplicates);
             }
             Input::Trimmed { base } => {
-                self.compacted = self.compacted.max(base.index);
+                self.compact_through(base.index);
                 self.step_protocol(ProtocolInput::Trimmed { base });
             }
         }
@@ -230,7 +242,10 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
         let ProtocolOutput { write, commit_index, mut log_read, snapshots, connected_peers, .. } = output;
         self.apply_queue.commit_through(commit_index);
         self.effects.reads_ready.extend(self.reads.complete_delegated(self.apply_queue.committed()));
+        self.release_held_entries();
         log_read.extend(self.apply_queue.emit(&self.config.limits, &mut self.effects.committed));
+        self.report_position();
+        self.serve_local_reads();
         self.effects.committed.iter().for_each(|record| self.ticker.observe(record.first().log_time, self.now));
         self.filter_committed();
         self.reject_commands_of_earlier_eras();
@@ -257,10 +272,22 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
             .min(self.transfer_deadline())
             .min(self.quorum_probe_deadline())
             .min(self.suspicion_deadline())
+            .min(self.local_reads.as_ref().map_or(MonoTime::NEVER, |local| local.deadline()))
     }
 
     fn status(&self) -> EngineStatus {
         self.protocol.status()
+    }
+
+    fn diagnostics(&self) -> Diagnostics {
+        let (local, mut diagnostics) = (self.local_reads.as_ref(), self.describe_placement());
+        let hold = local.map(|local| local.hold_time()).unwrap_or_default();
+        diagnostics.proposal_delay = diagnostics.proposal_delay.map(|delay| delay + hold);
+        Diagnostics { local_reads: local.map(|local| local.state()), ..diagnostics }
+    }
+
+    fn needs_wall_clock(&self) -> bool {
+        self.local_reads.is_some()
     }
 
     fn rollback(&self) -> Option<Rollback> {
@@ -274,10 +301,42 @@ impl<P: Protocol> ProtocolEngine<P> {
         &self.protocol
     }
 
+    fn on_snapshot_installed(
+        &mut self,
+        base: LogId,
+        log_time: LogTime,
+        membership: AppliedMembership,
+        duplicates: DuplicateFilter,
+    ) {
+        if base.index <= self.compacted || base.index < self.apply_queue.applied() {
+            return;
+        }
+        self.compact_through(base.index);
+        self.ticker.observe_snapshot(log_time, self.now);
+        self.apply_queue.restart_after(base.index);
+        self.local_reads.iter_mut().for_each(|local| local.hold.release_through(base.index));
+        // These entries precede the snapshot.
+        self.effects.committed.clear();
+        self.kept.on_snapshot(&duplicates);
+        let before = std::mem::replace(&mut self.hedged, HedgedCommands::after(duplicates.clone()));
+        self.step_protocol(ProtocolInput::SnapshotInstalled { base, membership, duplicates });
+        self.hedged.keep_pending(&before, self.protocol.undecided_commands());
+    }
+
+    fn compact_through(&mut self, base: LogIndex) {
+        self.compacted = self.compacted.max(base);
+        self.direct_acks.iter_mut().for_each(|acks| acks.entries.trim(base));
+    }
+
     /// Takes the protocol's output, and processes its messages and reads.
     fn take_output(&mut self) -> ProtocolOutput<P::Message> {
+        self.commit_acknowledged();
+        self.start_late_local_reads();
         if self.reads.is_waiting() {
             for (context, mode) in self.reads.start(self.now) {
+                if mode != ReadMode::Quorum {
+                    self.note_read_floor(context);
+                }
                 self.step_protocol(ProtocolInput::ReadIndex { context, mode });
             }
         }
@@ -292,6 +351,9 @@ impl<P: Protocol> ProtocolEngine<P> {
         if !output.messages.is_empty() {
             self.send_messages(std::mem::take(&mut output.messages));
         }
+        if let Some(acks) = &mut self.direct_acks {
+            acks.delay_reads(&mut output.read_states, output.commit_index);
+        }
         if !output.read_states.is_empty() {
             self.on_read_states(std::mem::take(&mut output.read_states));
         }
@@ -300,6 +362,7 @@ impl<P: Protocol> ProtocolEngine<P> {
                 self.apply_queue.ballot_written(write.id, self.protocol.leadership().ballot);
             }
             self.apply_queue.written(write);
+            self.acknowledge_write(write);
             self.disk.record_write(write.id, self.now);
             self.ticker.observe_write(write, self.now);
         }

@@ -53,14 +53,33 @@ impl ReadBatches {
         if self.ids.contains_key(&id) {
             return Ok(());
         }
+        self.admit(id, requested, reads_max)?;
+        self.waiting.entry(mode).or_default().push(id);
+        Ok(())
+    }
+
+    /// Counts a new read towards its limit, without putting it into a batch.
+    pub(super) fn admit(&mut self, id: RequestId, requested: ReadMode, reads_max: usize) -> Result<(), Rejection> {
         let count = self.counts.entry((id.origin, requested)).or_default();
         if *count >= reads_max {
             return Err(Rejection::Busy);
         }
         *count += 1;
         self.ids.insert(id, requested);
-        self.waiting.entry(mode).or_default().push(id);
         Ok(())
+    }
+
+    /// Removes and returns those of these reads that are still waiting.
+    pub(super) fn complete(&mut self, ids: &[RequestId]) -> Vec<RequestId> {
+        let completed = ids.iter().copied().filter(|id| self.remove(*id)).collect();
+        self.drop_completed();
+        completed
+    }
+
+    fn drop_completed(&mut self) {
+        let batches = self.waiting.values_mut().chain(self.started.values_mut().map(|(_, ids)| ids));
+        batches.for_each(|batch| batch.retain(|id| self.ids.contains_key(id)));
+        self.waiting.retain(|_, batch| !batch.is_empty());
     }
 
     /// Returns whether reads are waiting for a batch that may start.
@@ -142,9 +161,7 @@ impl ReadBatches {
             completed.push(ReadReady { id, index });
         }
         if !completed.is_empty() {
-            let batches = self.waiting.values_mut().chain(self.started.values_mut().map(|(_, ids)| ids));
-            batches.for_each(|batch| batch.retain(|id| self.ids.contains_key(id)));
-            self.waiting.retain(|_, batch| !batch.is_empty());
+            self.drop_completed();
         }
         completed
     }
@@ -191,7 +208,12 @@ impl<P: Protocol> ProtocolEngine<P> {
             return self.on_propose(id, Data::default());
         }
         self.observe_time();
-        let Some(mode) = self.protocol.read_mode(requested) else {
+        if requested == ReadMode::Local
+            && let Some(outcome) = self.push_local_read(id)
+        {
+            return self.reject_if_failed(id, outcome);
+        }
+        let Some(mode) = self.protocol_read_mode(requested) else {
             return self.reject_if_failed(id, Err(unsupported(requested)));
         };
         let outcome = match self.leadership.leader {
@@ -201,6 +223,24 @@ impl<P: Protocol> ProtocolEngine<P> {
             Some(_) => self.forward_read(id, mode),
         };
         self.reject_if_failed(id, outcome);
+    }
+
+    /// Returns the mode in which the protocol serves a read. It never sees a local read.
+    fn protocol_read_mode(&self, requested: ReadMode) -> Option<ReadMode> {
+        self.protocol.read_mode(if requested == ReadMode::Local { ReadMode::Quorum } else { requested })
+    }
+
+    /// Starts a quorum read for local reads that are late. Their callers repeat them if a new era has no quorum reads.
+    pub(super) fn start_quorum_reads(&mut self, ids: Vec<RequestId>) {
+        if self.protocol.read_mode(ReadMode::Quorum) != Some(ReadMode::Quorum) {
+            let (ids, leader) = (self.reads.complete(&ids), self.leadership.leader);
+            return self.reject(ids.into_iter().map(|id| Rejected { id, reason: Rejection::NotLeader { leader } }));
+        }
+        let ids: Vec<RequestId> = ids.into_iter().filter(|id| self.reads.contains(*id)).collect();
+        ids.iter().for_each(|id| self.reads.waiting.entry(ReadMode::Quorum).or_default().push(*id));
+        if self.reads.delegated_at.is_some() {
+            self.delegate_reads(ids);
+        }
     }
 
     fn push_quorum_read(&mut self, id: RequestId, requested: ReadMode) -> Result<(), Rejection> {
@@ -227,7 +267,7 @@ impl<P: Protocol> ProtocolEngine<P> {
     }
 
     pub(super) fn push_read(&mut self, id: RequestId, requested: ReadMode) -> Result<(), Rejection> {
-        let mode = self.protocol.read_mode(requested).ok_or_else(|| unsupported(requested))?;
+        let mode = self.protocol_read_mode(requested).ok_or_else(|| unsupported(requested))?;
         self.reads.push(id, requested, mode, self.config.limits.reads_max)
     }
 
@@ -247,6 +287,7 @@ impl<P: Protocol> ProtocolEngine<P> {
 
     /// Rejects the waiting reads after this node has stepped down or entered an era.
     pub(super) fn abandon_reads(&mut self, is_new_era: bool) {
+        self.direct_acks.iter_mut().for_each(|acks| acks.abandon_reads());
         let (ids, leader) = (self.reads.abandon(is_new_era), self.leadership.leader);
         self.reject(ids.into_iter().map(|id| Rejected { id, reason: Rejection::NotLeader { leader } }));
     }

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use consensus_api::{
     AppliedMembership, Ballot, EngineConfig, EngineError, EngineInfo, EngineName, EngineSet, EngineStatus, Era,
     Leadership, LogId, LogIndex, LogTime, Membership, MonoTime, NodeId, Payload, Protocol, ProtocolInput,
-    ProtocolOutput, ReadMode, Recovered, Rejection, RequestId, Role, Rollback, SharedEntry, Write, WriteId,
+    ProtocolOutput, QuorumView, ReadMode, Recovered, Rejection, RequestId, Role, Rollback, SharedEntry, Write, WriteId,
     WriteQuorum, decode_ballot, encode_ballot,
 };
 
@@ -183,6 +183,14 @@ impl<A: Protocol, B: Protocol, C: Protocol> Protocol for Switchable<A, B, C> {
 
     fn undecided_commands(&self) -> Vec<RequestId> {
         dispatch!(&self.running, it => it.undecided_commands())
+    }
+
+    fn quorum_view(&self) -> Option<QuorumView<'_>> {
+        dispatch!(&self.running, it => it.quorum_view())
+    }
+
+    fn committed_at_most(&self, last: LogId) -> LogIndex {
+        dispatch!(&self.running, it => it.committed_at_most(last))
     }
 }
 

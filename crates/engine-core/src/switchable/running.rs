@@ -127,6 +127,7 @@ fn unwrap_input<A, B, C, M>(
         ProtocolInput::ResumeLeadership => ProtocolInput::ResumeLeadership,
         ProtocolInput::DiskStalled { is_stalled } => ProtocolInput::DiskStalled { is_stalled },
         ProtocolInput::Clock { log_time } => ProtocolInput::Clock { log_time },
+        ProtocolInput::Stored { run } => ProtocolInput::Stored { run },
         ProtocolInput::Persisted { write } => ProtocolInput::Persisted { write },
         ProtocolInput::EntriesRead { id, entries } => ProtocolInput::EntriesRead { id, entries },
         ProtocolInput::SnapshotInstalled { base, membership, duplicates } => {

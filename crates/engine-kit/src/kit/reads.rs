@@ -53,10 +53,10 @@ impl<R: Rules> Kit<R> {
         }
     }
 
-    pub(super) fn on_read_report(&mut self, from: NodeId, query: (u64, u64), last: LogIndex) {
-        if query == (self.cx.config.boot, self.reads.round()) {
+    pub(super) fn on_read_report(&mut self, from: NodeId, (boot, round): (u64, u64), last: LogIndex) {
+        if boot == self.cx.config.boot && self.reads.awaits(round) {
             self.cx.slots.await_slot(last);
-            self.reads.record_report(from, last, [&*self.members.applied.latest]);
+            self.reads.record_report((from, round), last, [&*self.members.applied.latest]);
         }
     }
 }

@@ -153,3 +153,25 @@ fn a_new_leader_reopens_the_window_only_if_its_predecessor_has_served_in_time() 
     });
     assert_eq!(limits, [64, 1]);
 }
+
+/// Returns the window of a node whose proposals took 1 ms, and then take 205 ms while the others apply 100 entries per second.
+fn window_after_jump(bytes: usize, path_delay: Duration) -> usize {
+    let mut window = Window::default();
+    let sample =
+        |proposals, bytes, entries, delay| Sample { load: Load { proposals, bytes }, entries, other_bytes: 0, delay };
+    window.on_applied(sample(1, 100, 1, MILLISECOND), TIMEOUT, 5);
+    for round in 0..20 {
+        // The first measurement arrives after a second.
+        window.path_delay = if round < 5 { Duration::ZERO } else { path_delay };
+        let proposals = if round == 0 { 1 } else { window.limit.proposals.clamp(1, 10) };
+        window.on_applied(sample(proposals, proposals * bytes, 20, 205 * MILLISECOND), TIMEOUT, 5);
+    }
+    window.limit.proposals
+}
+
+#[test]
+fn a_longer_path_is_no_overload_although_other_nodes_keep_writing() {
+    assert!(window_after_jump(300, 204 * MILLISECOND) >= 20);
+    assert!(window_after_jump(300, 100 * MILLISECOND) <= 3, "the round trips do not explain the delay");
+    assert!(window_after_jump(100_000, 204 * MILLISECOND) <= 3, "this node's bytes may have filled a link");
+}

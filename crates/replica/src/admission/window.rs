@@ -63,6 +63,10 @@ pub(super) struct Window {
     pub(super) limit: Load,
     pub(super) sync_time: SyncTime,
     base_delay: Duration,
+    /// The delay that the measured round trips explain. It includes the queues of the links.
+    pub(super) path_delay: Duration,
+    /// Whether the delay has jumped while this node had hardly any load, and the cause is not known yet.
+    has_jumped: bool,
     /// The last sample that has met hardly any queue.
     unqueued: Option<Sample>,
     /// The first of the latest samples, if they have all exceeded the target.
@@ -79,6 +83,8 @@ impl Default for Window {
             limit: INITIAL,
             sync_time: SyncTime::default(),
             base_delay: Duration::ZERO,
+            path_delay: Duration::ZERO,
+            has_jumped: false,
             unqueued: None,
             first_late: None,
             light_samples: LIGHT_SAMPLES_MIN,
@@ -185,8 +191,24 @@ impl Window {
         if has_risen {
             self.base_delay = self.base_delay.max(delay.saturating_sub(self.sync_time.of_bytes(other_bytes)));
         }
+        self.follow_path_delay(sample);
         if delay <= self.target() / 2 {
             self.unqueued = Some(sample);
+        }
+    }
+
+    /// Believes a longer path, for example to a new leader, while other nodes keep writing. Their entries then look like a queue,
+    /// and nothing drains it, because those nodes are not late.
+    ///
+    /// The round trips alone are no proof, since a full link lengthens them, and each raised target would lengthen them again.
+    /// So the delay must have jumped under a load that any link can take. The measurements follow about a second later.
+    fn follow_path_delay(&mut self, Sample { load, delay, .. }: Sample) {
+        let is_tiny = load.bytes <= SLOW_START_BYTES_MAX && self.light_samples >= LIGHT_SAMPLES_MIN;
+        let is_jump = is_tiny && self.unqueued.is_some_and(|before| delay > 2 * before.delay);
+        self.has_jumped = delay > self.target() / 2 && (self.has_jumped || is_jump);
+        if self.has_jumped && 4 * delay <= 5 * self.path_delay {
+            self.base_delay = self.base_delay.max(delay.min(self.path_delay));
+            self.has_jumped = false;
         }
     }
 }

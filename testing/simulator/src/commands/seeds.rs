@@ -19,7 +19,7 @@ use super::totals::Totals;
 use crate::diagram::{Page, PageError};
 use crate::faults::Profile;
 use crate::protocol::{EngineKind, Switching};
-use crate::schedule::{Case, Failure, explain_with, replay_with, run_case_with};
+use crate::schedule::{Case, Failure, Regional, explain_with, replay_with, run_case_with};
 
 /// The maximum number of failures that are printed in full. Each further failure gets one line.
 const FAILURES_PRINTED_MAX: u64 = 5;
@@ -51,6 +51,9 @@ pub(super) struct Options {
     /// Remove the guards outside the engines: stores start on old copies of their files, and log output blocks
     #[arg(long)]
     unguarded: bool,
+    /// Switch on an option for clusters across regions
+    #[arg(long, value_enum, value_name = "OPTION")]
+    with: Option<Regional>,
     /// Print every event of the run; requires --seed
     #[arg(long, requires = "seed")]
     trace: bool,
@@ -96,7 +99,7 @@ impl Options {
     fn case(&self, seed: u64) -> Case {
         let drawn = Case::of_seed(seed);
         let profile = self.profile.unwrap_or(drawn.profile);
-        Case { seed, profile, nodes: self.nodes, unguarded: self.unguarded }
+        Case { seed, profile, nodes: self.nodes, unguarded: self.unguarded, with: self.with }
     }
 }
 

@@ -56,6 +56,7 @@ pub(crate) trait AnyCore: fmt::Debug + Send {
     fn take(&mut self) -> Actions<AnyMessage>;
     fn applied(&self) -> LogIndex;
     fn has_waiting_reads(&self) -> bool;
+    fn needs_wall_clock(&self) -> bool;
     fn deadline(&self) -> MonoTime;
     fn status(&self) -> EngineStatus;
 }
@@ -78,6 +79,10 @@ impl<P: Protocol> AnyCore for Core<P> {
 
     fn has_waiting_reads(&self) -> bool {
         Core::has_waiting_reads(self)
+    }
+
+    fn needs_wall_clock(&self) -> bool {
+        self.engine().needs_wall_clock()
     }
 
     fn deadline(&self) -> MonoTime {

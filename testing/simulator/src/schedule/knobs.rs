@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use consensus_api::{
-    EngineOption, EngineOptions, LeaseTiming, Limits, OptionKind, OptionValue, PEER_VERSION, ReadMode, SeededRandom,
-    Timing, WriteQuorum,
+    EngineOption, EngineOptions, LeaseTiming, Limits, NodeId, OptionKind, OptionValue, PEER_VERSION, ReadMode,
+    SeededRandom, Timing, WriteQuorum,
 };
+use engine_core::direct_acks::DIRECT_ACKS;
 use engine_multipaxos::options::RECONFIGURATION_WINDOW;
 use engine_quepaxa::options::HEDGING_DELAY_US;
 use replica::SnapshotSettings;
@@ -18,7 +19,7 @@ use crate::faults::plan::Failover;
 use crate::protocol::EngineKind;
 use crate::schedule::Case;
 use crate::trace::Counts;
-use crate::world::{CpuCost, LinkFaults, SpanUs, WorldConfig};
+use crate::world::{CpuCost, LinkFaults, SpanUs, WallClocks, WorldConfig};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Knobs {
@@ -39,6 +40,8 @@ pub struct Knobs {
     pub cpu: CpuCost,
     /// The maximum clock drift, in parts per million.
     pub drift_ppm_max: u64,
+    pub wall_clocks: WallClocks,
+    pub without_direct_acks: Option<NodeId>,
     /// The leaders' leases, if any. No clock drifts beyond their bound.
     pub lease: Option<LeaseTiming>,
     pub batching_permille: u64,
@@ -90,6 +93,8 @@ impl Knobs {
             local: one_of(random, [SpanUs::new(0, 0), SpanUs::new(0, 500), SpanUs::new(0, 5_000)]),
             cpu: CpuCost::default(),
             drift_ppm_max: one_of(random, [0, 100, 10_000]),
+            wall_clocks: WallClocks::default(),
+            without_direct_acks: None,
             lease: None,
             batching_permille: one_of(random, [0, 100, 500]),
             workload: workload(random, election_timeout_ms),
@@ -165,6 +170,7 @@ impl Knobs {
             let delay_us = one_of(&mut SeededRandom::new(case.seed ^ 0x0068_6564_6765), choices);
             knobs.options.set(&HEDGING_DELAY_US, OptionValue::Number(delay_us));
         }
+        case.with.into_iter().for_each(|option| knobs.switch_on(option, case.seed));
         knobs
     }
 
@@ -176,7 +182,8 @@ impl Knobs {
         let (are_all_on, seed) = (random.below(4) > 0, random.next_u64());
         // These two are knobs of the timing, from which the fault injector learns which faults a cluster can survive.
         let is_knob = |name| [engine_core::PRE_VOTE.name, engine_core::CHECK_QUORUM.name].contains(&name);
-        for option in options.iter().filter(|it| matches!(it.kind, OptionKind::Bool { .. }) && !is_knob(it.name)) {
+        let is_drawn = |it: &&EngineOption| matches!(it.kind, OptionKind::Bool { .. }) && !is_knob(it.name);
+        for option in options.iter().filter(is_drawn).filter(|it| it.name != DIRECT_ACKS.name) {
             let seed =
                 option.name.bytes().fold(seed, |seed, byte| SeededRandom::new(seed ^ u64::from(byte)).next_u64());
             self.options.set(option, OptionValue::Bool(are_all_on || SeededRandom::new(seed).below(2) == 0));
@@ -363,6 +370,8 @@ impl Knobs {
             batching_permille: self.batching_permille,
             clock_offset_max: Duration::from_secs(1000),
             drift_ppm_max: self.drift_ppm_max,
+            wall_clocks: self.wall_clocks,
+            without_direct_acks: self.without_direct_acks,
             snapshots: self.snapshots.clone(),
             history_bytes: self.history_bytes,
             tables_lag: true,
@@ -441,7 +450,7 @@ fn sessions(random: &mut SeededRandom) -> Option<SessionWorkload> {
     (random.below(4) > 0).then_some(workload)
 }
 
-fn one_of<T: Clone, const N: usize>(random: &mut SeededRandom, choices: [T; N]) -> T {
+pub(super) fn one_of<T: Clone, const N: usize>(random: &mut SeededRandom, choices: [T; N]) -> T {
     choices[random.below(N as u64) as usize].clone()
 }
 

@@ -59,6 +59,9 @@ impl FromStr for Target {
     }
 }
 
+/// The maximum of the engine option.
+const HOLD_MS_MAX: u64 = 1000;
+
 #[derive(Clone, Debug, goldenscript::Command)]
 #[allow(clippy::large_enum_variant, reason = "a script has few commands")]
 pub enum Command {
@@ -82,6 +85,12 @@ pub enum Command {
         /// Whether the nodes measure their round trips, and replace a slow leader. Default: false.
         #[arg(key)]
         replace_slow_leader: Option<bool>,
+        /// Whether voters acknowledge entries to all members. Default: false.
+        #[arg(key)]
+        direct_acks: Option<bool>,
+        /// The hold of local reads, which switches them on. The clocks are exact, and their bound is 1 ms.
+        #[arg(key)]
+        hold_ms: Option<u64>,
         /// Whether candidates send pre-votes. Default: true.
         #[arg(key)]
         pre_vote: Option<bool>,
@@ -270,6 +279,8 @@ impl Command {
             hedging_us,
             pre_vote,
             replace_slow_leader,
+            direct_acks,
+            hold_ms,
             check_quorum,
             lease_ppm,
             window_bytes,
@@ -306,6 +317,12 @@ impl Command {
         config.links.bytes_per_second = link_bytes_per_ms.map(|bytes| bytes * 1000);
         config.cpu.per_record = Duration::from_micros(entry_cpu_us.unwrap_or(0));
         config.peer_version = if *replace_slow_leader == Some(true) { consensus_api::PEER_VERSION } else { 0 };
+        if *direct_acks == Some(true) {
+            config = config.with_direct_acks();
+        }
+        if let Some(hold_ms) = hold_ms {
+            config = config.with_local_reads(HOLD_MS_MAX.min(*hold_ms), 1);
+        }
         config.seed = seed.unwrap_or(config.seed);
         config.commits_alone = commits_alone.map(NodeId);
         let limits = &mut config.limits;
@@ -331,6 +348,7 @@ impl Command {
                 sync_ms,
                 entry_cpu_us,
                 commits_alone,
+                hold_ms,
                 ..
             } => {
                 check("nodes", *nodes, 1, 9)?;
@@ -338,6 +356,7 @@ impl Command {
                 check("commits_alone", *commits_alone, 1, nodes.unwrap_or(3))?;
                 check("window", *window, 1, 1 << 20)?;
                 check("hedging_us", *hedging_us, 0, 60_000_000)?;
+                check("hold_ms", *hold_ms, 1, HOLD_MS_MAX)?;
                 check("link_ms", *link_ms, 0, 1000)?;
                 check("link_bytes_per_ms", *link_bytes_per_ms, 1, 1 << 30)?;
                 check("entry_cpu_us", *entry_cpu_us, 0, 1_000_000)?;
@@ -362,6 +381,7 @@ impl Command {
             "lease" => Ok(ReadMode::Lease),
             "log" => Ok(ReadMode::Log),
             "quorum" => Ok(ReadMode::Quorum),
+            "local" => Ok(ReadMode::Local),
             other => Err(ScriptError::NoSuchMode(other.to_owned())),
         }
     }

@@ -57,10 +57,11 @@ impl World {
 
     /// As [`World::step`], without a trace event.
     pub(crate) fn step_untraced(&mut self, id: NodeId, input: Input<AnyMessage>) -> Option<u64> {
+        let reading = self.read_wall_clock(id);
         let node = self.nodes.get_mut(&id)?;
         let local = node.local(self.now);
         let process = node.process.as_mut().filter(|process| !process.paused)?;
-        process.core.step(local, input);
+        reading.into_iter().chain([input]).for_each(|input| process.core.step(local, input));
         process.has_pending_effects = true;
         Some(node.boot)
     }

@@ -14,7 +14,7 @@ use crate::trace::Event;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum RequestKind {
     Write,
-    /// A read in any mode but [`ReadMode::Quorum`].
+    /// A read in any mode but [`ReadMode::Quorum`] and [`ReadMode::Local`].
     Read,
     QuorumRead,
 }
@@ -106,7 +106,11 @@ impl RequestLog {
         match event {
             Event::Proposed(id, data) => self.open(*id, RequestKind::Write, data.len(), now),
             Event::ReadRequested(id, mode) => {
-                let kind = if *mode == ReadMode::Quorum { RequestKind::QuorumRead } else { RequestKind::Read };
+                let kind = if matches!(mode, ReadMode::Quorum | ReadMode::Local) {
+                    RequestKind::QuorumRead
+                } else {
+                    RequestKind::Read
+                };
                 self.open(*id, kind, 0, now);
             }
             Event::Acknowledged(id, _) | Event::ReadServed(id, ..) => self.served(*id, now),

@@ -130,13 +130,14 @@ impl World {
     }
 
     /// Infers how the read was confirmed. In a multi-node cluster, a node that has received no message since the
-    /// request must have used a lease.
+    /// request must have used a lease, or the positions that it had.
     fn read_path(&self, node: NodeId, pending_reads: &PendingRead) -> ReadPath {
         let is_alone = self.status(node).is_none_or(|status| status.membership.all_voters().count() == 1);
         let messages_received = self.process(node).map_or(0, |process| process.messages_received);
         match pending_reads.mode {
             ReadMode::Lease if messages_received == pending_reads.messages_received && !is_alone => ReadPath::Lease,
-            ReadMode::Quorum => ReadPath::Quorum,
+            ReadMode::Local if messages_received == pending_reads.messages_received && !is_alone => ReadPath::Local,
+            ReadMode::Quorum | ReadMode::Local => ReadPath::Quorum,
             ReadMode::Log => ReadPath::Log,
             _ => ReadPath::Round,
         }

@@ -30,7 +30,7 @@ fn run<P: Protocol>(nodes: u64, delay: SpanUs, fault: Fault, duration: Duration)
 }
 
 fn run_with<P: Protocol>(nodes: u64, fault: Fault, duration: Duration, adjust: impl Fn(&mut Knobs)) -> Report {
-    let case = Case { seed: 1, profile: Profile::Steady, nodes: Some(nodes), unguarded: false };
+    let case = Case { seed: 1, profile: Profile::Steady, nodes: Some(nodes), unguarded: false, with: None };
     let mut knobs = Knobs::draw(&case);
     (knobs.options, knobs.lease, knobs.workload.reads) = (EngineOptions::default(), None, vec![ReadMode::Index]);
     knobs.steady_load_interval = Some(Duration::from_millis(10));

@@ -9,7 +9,7 @@ use engine_multipaxos::MultiPaxos;
 use engine_quepaxa::QuePaxa;
 use engine_raft::Raft;
 use simulator::faults::plan::{FaultKind, FaultPlan};
-use simulator::schedule::{AvailabilityCounts, Knobs, replay};
+use simulator::schedule::{AvailabilityCounts, Knobs, Regional, replay};
 use simulator::trace::Counts;
 use simulator::{Case, Family, Profile, Protocol, Report, Switching, run_case};
 
@@ -37,6 +37,16 @@ fn run_all<P: Protocol>(last: u64) -> Vec<Report> {
         panic!("{failure}\n{} of {} seeds failed", failures.len(), failures.len() + reports.len());
     }
     reports.into_iter().flatten().collect()
+}
+
+/// Runs seeds with an option for clusters across regions, and returns the events of all runs.
+pub(crate) fn run_with<P: Protocol>(option: Regional, seeds: Range<u64>) -> Counts {
+    let mut counts = Counts::default();
+    for seed in seeds_or(seeds) {
+        let report = run_case::<P>(&Case { with: Some(option), ..Case::of_seed(seed) });
+        counts.add(&report.unwrap_or_else(|failure| panic!("{failure}")).counts);
+    }
+    counts
 }
 
 fn check_all_seeds<P: Protocol>() {
@@ -193,7 +203,7 @@ fn check_availability_is_in_force(reports: &[Report]) {
 #[test]
 fn quepaxa_serves_while_a_large_value_takes_the_slow_path_on_slow_links() {
     for seed in [610_040, 611_416, 612_632, 614_424] {
-        let case = Case { seed, profile: Profile::Failover, nodes: Some(3), unguarded: false };
+        let case = Case { seed, profile: Profile::Failover, nodes: Some(3), unguarded: false, with: None };
         run_case::<QuePaxa>(&case).unwrap_or_else(|failure| panic!("{failure}"));
     }
 }
@@ -258,7 +268,7 @@ fn a_required_fault_that_needs_a_working_quorum_occurs_after_the_repair() {
 /// Runs a seed of every profile twice, and compares all events.
 fn replays<P: Protocol>() {
     for (seed, profile) in (1..).zip(Profile::value_variants().iter().copied()) {
-        let case = Case { seed, profile, nodes: Some(3), unguarded: false };
+        let case = Case { seed, profile, nodes: Some(3), unguarded: false, with: None };
         let [first, second] = [replay::<P>(&case), replay::<P>(&case)];
         assert_eq!(first.0.map_err(|failure| failure.what), second.0.map_err(|failure| failure.what));
         assert!(first.1.len() > 1000, "{case}: only {} lines", first.1.len());

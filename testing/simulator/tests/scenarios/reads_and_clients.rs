@@ -48,7 +48,8 @@ fn new_leader_reads<P: MessageNames>(mode: ReadMode) {
     sim.write(THREE);
     assert!(sim.deliver_kind(THREE, TWO, P::HEARTBEAT_REPLY) > 0 || !has_heartbeats, "no quorum has confirmed node 2");
     let is_told = sim.deliver_kind(THREE, TWO, "ReadReport") > 0;
-    let is_quorum_read = mode == ReadMode::Quorum || mode == ReadMode::Index && !has_heartbeats;
+    let is_quorum_read =
+        matches!(mode, ReadMode::Quorum | ReadMode::Local) || mode == ReadMode::Index && !has_heartbeats;
     assert!(is_told == is_quorum_read, "no quorum has reported its accepted slots");
     assert!(sim.commit(TWO) < index, "node 2 knows the commit index already");
     assert_eq!(sim.responses(read), [], "node 2 served a read too early");

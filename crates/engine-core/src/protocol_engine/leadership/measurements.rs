@@ -46,6 +46,16 @@ pub(super) struct MeasuredPeer {
 }
 
 impl MeasuredPeer {
+    fn is_recent(&self, now: MonoTime, timeout: Duration) -> bool {
+        now.since(self.arrived_at) < timeout.saturating_mul(LIFETIME_TIMEOUTS)
+    }
+
+    /// Returns the peer's round trips, with this node's value for the link between the two. The scores of both nodes then
+    /// use one value for that link, also while it changes.
+    pub(super) fn round_trips_with(&self, me: NodeId) -> RoundTrips {
+        self.last.round_trips.clone().into_iter().chain([(me, self.round_trip())]).collect()
+    }
+
     pub(super) fn round_trip(&self) -> Duration {
         self.samples.into_iter().min().unwrap_or_default()
     }
@@ -56,6 +66,16 @@ impl Measurements {
         if !self.measurable.is_empty() {
             self.request_rate = self.request_rate.saturating_add(RATE_UNIT);
         }
+    }
+
+    /// Returns whether a peer has reported a version that knows measurements and direct acknowledgements.
+    pub(crate) fn is_current(&self, peer: NodeId) -> bool {
+        self.measurable.contains(&peer)
+    }
+
+    /// Returns the peers whose last measurement has not expired.
+    pub(super) fn recent(&self, now: MonoTime, timeout: Duration) -> impl Iterator<Item = (NodeId, &MeasuredPeer)> {
+        self.peers.iter().map(|(node, peer)| (*node, peer)).filter(move |(_, peer)| peer.is_recent(now, timeout))
     }
 
     pub(super) fn round_trips(&self) -> RoundTrips {
@@ -69,7 +89,7 @@ impl Measurements {
 
     /// Forgets silent peers and old requests.
     pub(super) fn expire(&mut self, now: MonoTime, timeout: Duration) {
-        self.peers.retain(|_, peer| now.since(peer.arrived_at) < timeout.saturating_mul(LIFETIME_TIMEOUTS));
+        self.peers.retain(|_, peer| peer.is_recent(now, timeout));
         while self.request_rate > 0 && self.decays_at <= now {
             self.request_rate -= self.request_rate.div_ceil(RATE_DECAY);
             self.decays_at = self.decays_at + timeout;

@@ -18,6 +18,7 @@
 
 mod blocked_leader;
 mod crashed_leader;
+mod diagnostics;
 mod measurements;
 mod placement;
 mod probes;
@@ -131,7 +132,9 @@ impl<P: Protocol> ProtocolEngine<P> {
     fn observe_voters(&mut self, observations: &mut Observations) {
         self.reports.expire(self.now, self.config.timing.election_timeout);
         let status = self.protocol.status();
-        self.placement.record_commit(status.commit_index);
+        // A voter cannot have applied the entries that are still held for local reads.
+        let released = self.local_reads.as_ref().map(|local| local.hold.released());
+        self.placement.record_commit(released.unwrap_or(status.commit_index));
         self.measurements.expire(self.now, self.config.timing.election_timeout);
         if [REPLACE_SLOW_LEADER, SLOW_DISK_HANDOVER].iter().any(|option| self.config.options.is_on(option)) {
             self.measure_if_due(&status.membership, self.slow_leader.has_candidates());

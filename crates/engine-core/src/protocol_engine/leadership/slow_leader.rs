@@ -119,22 +119,19 @@ impl<P: Protocol> ProtocolEngine<P> {
     }
 
     /// Returns the leader's score, and the candidates with their scores.
-    fn score_candidates(&self, members: &Membership) -> Option<(Score, Vec<(Score, NodeId)>)> {
+    pub(super) fn score_candidates(&self, members: &Membership) -> Option<(Score, Vec<(Score, NodeId)>)> {
         let (me, workload) = (self.config.node, self.workload(members));
         let own = workload.score(me, &self.measurements.round_trips())?;
         let gain_min = (own.put / 100 * GAIN_PERCENT_MIN).max(NEGLIGIBLE);
         let candidates = self.measurements.peers.iter().filter_map(|(node, peer)| {
-            // Both scores use one value for the link between the two nodes, also while that link changes.
-            let mut round_trips = peer.last.round_trips.clone();
-            round_trips.insert(me, peer.round_trip());
-            let score = workload.score(*node, &round_trips)?;
+            let score = workload.score(*node, &peer.round_trips_with(me))?;
             let is_faster = own.put.saturating_sub(score.put) >= gain_min;
             (is_faster && self.may_succeed(*node, &peer.last, members)).then_some((score, *node))
         });
         Some((own, candidates.collect()))
     }
 
-    fn workload<'a>(&self, members: &'a Membership) -> Workload<'a> {
+    pub(super) fn workload<'a>(&self, members: &'a Membership) -> Workload<'a> {
         let peers = &self.measurements.peers;
         let rate = |node: NodeId| match peers.get(&node) {
             _ if node == self.config.node => Some(self.measurements.request_rate),

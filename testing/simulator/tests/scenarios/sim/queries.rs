@@ -1,10 +1,13 @@
 //! Queries and assertions.
 
-use consensus_api::{Ballot, LogIndex, NodeId, Payload, Rejection, RequestId, Role, decode_ballot};
-use simulator::trace::{Counts, Event};
-use simulator::world::Response;
+use std::time::Duration;
 
-use super::{MessageNames, Sim, matching, no_violation};
+use consensus_api::{Ballot, LogIndex, NodeId, Payload, Rejection, RequestId, Role, decode_ballot};
+use simulator::WorldConfig;
+use simulator::trace::{Counts, Event};
+use simulator::world::{Response, SpanUs};
+
+use super::{MessageNames, ONE, Sim, matching, no_violation};
 
 impl<P: MessageNames> Sim<P> {
     /// All events so far.
@@ -169,5 +172,31 @@ impl<P: MessageNames> Sim<P> {
         for node in nodes {
             no_violation(self.world.compare_digest(*node));
         }
+    }
+
+    /// Runs until the request has a response, and returns how many whole milliseconds that took.
+    #[track_caller]
+    pub(crate) fn latency_ms(&mut self, id: RequestId) -> u64 {
+        for elapsed_ms in 0..5000 {
+            self.run_for(Duration::from_millis(1));
+            if let Some(response) = self.responses(id).first() {
+                assert!(!matches!(response, Response::Rejected { .. }), "{response:?}");
+                return elapsed_ms;
+            }
+        }
+        panic!("{id} gets no response");
+    }
+
+    /// Returns a cluster that node 1 leads, in which every message takes this long, and a sync takes no time.
+    pub(crate) fn across_regions(config: WorldConfig, one_way_ms: u64) -> Sim<P> {
+        let mut config = WorldConfig { trace_max: 1_000_000, ..config };
+        config.links.delay = SpanUs::new(one_way_ms * 1000, one_way_ms * 1000);
+        let mut sim = Sim::with(config);
+        sim.campaign(ONE);
+        sim.run(2);
+        let first = sim.append(ONE, "first", "x");
+        sim.run(4);
+        assert!(sim.leads(ONE) && sim.acknowledged(first));
+        sim
     }
 }
