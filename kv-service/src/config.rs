@@ -125,6 +125,7 @@ impl NodeConfig {
         let memory = memory(&settings)?;
         let limits = limits(&settings)?;
         let reads = read_mode(settings.reads.as_deref().unwrap_or("index"), engine)?;
+        engine_options::check_reads(reads, &engine_options)?;
         let timing = timing(&settings, reads)?;
         let pods = PodsConfig::check(&settings)?;
         let node = NodeId(in_range("id", settings.id.unwrap_or(1), 1, u64::MAX)?);
@@ -301,7 +302,8 @@ fn read_mode(word: &str, engine: Option<EngineName>) -> Result<ReadMode, Service
         "lease" => ReadMode::Lease,
         "log" => ReadMode::Log,
         "quorum" => ReadMode::Quorum,
-        _ => return usage(format!("--reads is '{word}'; it must be index, lease, log or quorum")),
+        "local" => ReadMode::Local,
+        _ => return usage(format!("--reads is '{word}'; it must be index, lease, log, quorum or local")),
     };
     engine.map_or(Ok(()), |engine| check_read_mode(mode, engine))?;
     Ok(mode)

@@ -126,8 +126,8 @@ pub(crate) struct Settings {
     pub(crate) insecure: Option<bool>,
 
     /// How linearizable reads work: index (a round to a quorum), lease (no round; needs bounded clock drift, so it is
-    /// unsafe if a virtual machine is paused), log (one
-    /// entry per read), quorum (a round without the leader) [default: index]
+    /// unsafe if a virtual machine is paused), log (one entry per read), quorum (a round without the leader), local
+    /// (experimental: no round at any node; needs synchronised clocks and the local-reads engine options) [default: index]
     #[arg(long, env = "QUORATE_READS", value_name = "HOW", help_heading = READS)]
     pub(crate) reads: Option<String>,
     /// With --reads lease: the largest clock drift, in parts per million [default: 10000]

@@ -41,6 +41,8 @@ async fn status() -> Json<StatusReply> {
         members: vec![crate::fake::member(1, true, 1)],
         quorums: Default::default(),
         engine_options: Vec::new(),
+        placement: Default::default(),
+        local_reads: None,
     })
 }
 

@@ -161,13 +161,51 @@ async fn options_are_listed_and_checked_without_a_cluster(engine: &'static str) 
     assert!(file_versions(directory.path()).is_empty());
 }
 
+const LOCAL_READS: [&str; 4] =
+    ["--engine-option", "local-reads-hold-ms=20", "--engine-option", "local-reads-clock-skew-ms=1"];
+
+async fn direct_acknowledgements_are_refused_together_with_leases(engine: &'static str) {
+    for flags in [&["--engine-option", "direct-acks=true"][..], &LOCAL_READS] {
+        let mut cluster = Cluster::new(engine, 1, &[flags, &["--reads", "lease"]].concat());
+        run(&mut cluster.command(1, &cluster.data_dir(1))).fails(2, &["conflicts with lease reads"]);
+        // No cluster with these options was bootstrapped.
+        cluster.flags.clear();
+        cluster.start_all().await;
+        assert_eq!(cluster.wait_until_up(1).await.local_reads, None);
+    }
+}
+
+async fn a_node_joins_a_cluster_with_local_reads_only_if_it_names_their_options(engine: &'static str) {
+    let mut cluster = Cluster::start_with(engine, 1, &LOCAL_READS).await;
+    cluster.flags.clear();
+    cluster.add_joining_node(2, 1, &[]);
+    run(&mut cluster.command(2, &cluster.data_dir(2)))
+        .fails(1, &["needs the engine options", "local-reads-hold-ms=20"]);
+    assert_eq!(cluster.wait_until_up(1).await.members.len(), 1);
+    set_options(&mut cluster, 2, &[("local-reads-hold-ms", 20), ("local-reads-clock-skew-ms", 1)]);
+    cluster.run(2);
+    cluster.logged(2, "this node votes").await;
+    cluster.wait_for_status(2, "it holds entries", |it| it.local_reads.is_some()).await;
+}
+
+async fn status_shows_the_round_trips_and_why_the_leader_leads(engine: &'static str) {
+    let cluster = Cluster::start_with(engine, 2, &[]).await;
+    let leader = cluster.leader().await;
+    cluster.wait_for_status(leader, "it has measured its peer", |it| it.placement.put_latencies_us.len() == 2).await;
+    let text = cluster.output_of("status --round-trips");
+    assert!(text.contains("mean put if it led") && text.contains(&format!("Node {leader} leads because")), "{text}");
+}
+
 tests!(
     each_engine: [
+        a_node_joins_a_cluster_with_local_reads_only_if_it_names_their_options,
+        status_shows_the_round_trips_and_why_the_leader_leads,
         options_are_listed_and_checked_without_a_cluster,
         status_shows_each_nodes_options_and_which_are_in_use,
     ],
     except_quepaxa: [
         an_option_reaches_the_engine,
+        direct_acknowledgements_are_refused_together_with_leases,
         founders_with_different_options_form_no_cluster,
         neither_a_restart_nor_a_new_node_changes_an_option_that_must_agree,
         recover_keeps_an_option_that_must_agree_and_a_restore_can_change_it,

@@ -17,6 +17,12 @@ use crate::history_clients::{HistoryClients, check_history, choose_victim, count
 use crate::links::{change_links, start_behind_relay};
 
 const CLIENTS: u64 = 20;
+/// The nodes share one clock, which the machine need not synchronise.
+const LOCAL_READS: [&str; 3] = [
+    "--engine-option=local-reads-hold-ms=10",
+    "--engine-option=local-reads-clock-skew-ms=1",
+    "--engine-option=local-reads-check-clock=false",
+];
 const FAULTS: u64 = 15;
 const OPERATIONS_BETWEEN_FAULTS: usize = 200;
 
@@ -46,7 +52,8 @@ pub async fn inject_fault(cluster: &mut Cluster, number: u64, random: &mut Seede
 }
 
 async fn history_is_linearizable_under_faults(engine: &'static str, reads: &str) {
-    let mut cluster = start_behind_relay(engine, &[&QUICK_ELECTIONS[..], &["--reads", reads]].concat()).await;
+    let options: &[&str] = if reads == "local" { &LOCAL_READS } else { &[] };
+    let mut cluster = start_behind_relay(engine, &[&QUICK_ELECTIONS[..], &["--reads", reads], options].concat()).await;
     let clients = HistoryClients::start(&cluster, CLIENTS, &[1, 2, 3]).await;
     let seed = u64::from(std::process::id());
     let mut random = SeededRandom::new(seed);
@@ -91,6 +98,9 @@ mod long {
         paxos_is_linearizable_under_faults_with_lease_reads: "paxos" by "lease",
         paxos_is_linearizable_under_faults_with_log_reads: "paxos" by "log",
         paxos_is_linearizable_under_faults_with_quorum_reads: "paxos" by "quorum",
+        raft_is_linearizable_under_faults_with_local_reads: "raft" by "local",
+        paxos_is_linearizable_under_faults_with_local_reads: "paxos" by "local",
+        quepaxa_is_linearizable_under_faults_with_local_reads: "quepaxa" by "local",
         // QuePaxa has no leases, and serves an index read as a quorum read.
         quepaxa_is_linearizable_under_faults_with_log_reads: "quepaxa" by "log",
         quepaxa_is_linearizable_under_faults_with_quorum_reads: "quepaxa" by "quorum",

@@ -24,8 +24,8 @@ pub use engine::{EngineReply, MemberReadiness, SwitchReply, SwitchRequest, not_r
 pub use members::{FounderReply, MemberAddedReply, MemberReply, MemberRequest, MembersReply, check_address};
 pub use quorum::{missing_quorum, quorums_of};
 pub use status::{
-    BallotReply, CompactReply, DefragmentReply, DigestReply, EngineOptionReply, OptionValueReply, QuorumReply,
-    QuorumsReply, RoleReply, SnapshotReply, StatusReply, TransferReply, VerifyReply,
+    BallotReply, CompactReply, DefragmentReply, DigestReply, EngineOptionReply, LocalReadsReply, OptionValueReply,
+    PlacementReply, QuorumReply, QuorumsReply, RoleReply, SnapshotReply, StatusReply, TransferReply, VerifyReply,
 };
 
 /// The response header that holds the key's version.

@@ -44,6 +44,8 @@ pub struct TcpNetwork(Arc<Mutex<State>>);
 struct State {
     /// The time from any host to any other.
     delay: Duration,
+    /// The further time to some hosts.
+    distances: BTreeMap<IpAddr, Duration>,
     names: BTreeMap<String, IpAddr>,
     dns: Dns,
     lookups: u64,
@@ -53,6 +55,12 @@ struct State {
     /// Each connection with the host that has accepted it.
     connections: Vec<(IpAddr, Weak<Mutex<Connection>>)>,
     balanced: usize,
+}
+
+impl State {
+    fn delay_to(&self, host: IpAddr) -> Duration {
+        self.delay + self.distances.get(&host).copied().unwrap_or_default()
+    }
 }
 
 /// A machine in the network.
@@ -94,6 +102,12 @@ impl TcpNetwork {
         let next = Ipv4Addr::from_bits((10 << 24) + 1 + state.names.len() as u32);
         let ip = *state.names.entry(name.to_owned()).or_insert(next.into());
         Host { network: self.clone(), ip, is_outside: false, requests: Arc::default() }
+    }
+
+    /// Delays the packets of later connections to this host by a further time in each direction.
+    pub fn set_distance(&self, name: &str, one_way: Duration) {
+        let ip = self.host(name).ip;
+        self.0.lock().distances.insert(ip, one_way);
     }
 
     /// Lets a host drop all packets. Its connections stay silent forever.
@@ -139,14 +153,16 @@ impl Host {
         } else if self.is_outside || state.vanished.contains(&dialed.ip()) {
             return None;
         }
-        let (client, server) = Stream::pair([SocketAddr::new(from, 0), dialed], state.delay, self.requests.clone());
+        let (client, server) =
+            Stream::pair([SocketAddr::new(from, 0), dialed], state.delay_to(to.ip()), self.requests.clone());
         state.connections.push((to.ip(), client.connection()));
         let is_accepted = state.listeners.get(&to).is_some_and(|listener| listener.send(server).is_ok());
         Some(if is_accepted { Ok(client) } else { Err(ErrorKind::ConnectionRefused.into()) })
     }
 
-    fn round_trip(&self) -> impl Future<Output = ()> + use<> {
-        wait_until(Instant::now() + 2 * self.network.0.lock().delay)
+    fn round_trip(&self, to: Option<IpAddr>) -> impl Future<Output = ()> + use<> {
+        let state = self.network.0.lock();
+        wait_until(Instant::now() + 2 * to.map_or(state.delay, |ip| state.delay_to(ip)))
     }
 }
 
@@ -155,7 +171,7 @@ impl Network for Host {
         if let Ok(literal) = address.parse() {
             return Box::pin(async move { Ok(vec![literal]) });
         }
-        let (round_trip, mut state) = (self.round_trip(), self.network.0.lock());
+        let (round_trip, mut state) = (self.round_trip(None), self.network.0.lock());
         state.lookups += 1;
         let (dns, ip_of) =
             (state.dns, |name| if name == BALANCER { Some(BALANCER_IP) } else { state.names.get(name).copied() });
@@ -176,7 +192,7 @@ impl Network for Host {
         let host = self.clone();
         Box::pin(async move {
             loop {
-                host.round_trip().await;
+                host.round_trip(Some(address.ip())).await;
                 if let Some(stream) = host.try_connect(address) {
                     return Ok(Box::new(stream?) as Box<dyn VirtualStream>);
                 }

@@ -1,6 +1,10 @@
 //! The status of a node, and its responses about leadership, digests and snapshots.
 
 use consensus_api::OptionValue;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use consensus_api::{Diagnostics, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::members::MemberReply;
@@ -80,6 +84,44 @@ pub struct StatusReply {
     /// Every engine option that this node accepts.
     #[serde(default)]
     pub engine_options: Vec<EngineOptionReply>,
+    /// What this node has measured. A node of version 0.1 reports nothing.
+    #[serde(default)]
+    pub placement: PlacementReply,
+    /// The state of local reads, if the cluster has them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub local_reads: Option<LocalReadsReply>,
+}
+
+/// A node's distance from the voters, and at the leader the reason for its leadership.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlacementReply {
+    /// The round trip to each voter, by node id. A follower measures them only while its leader has a distant voter.
+    pub round_trips_us: BTreeMap<u64, u64>,
+    /// At the leader, the calculated mean latency of a put for each voter, if that voter led.
+    pub put_latencies_us: BTreeMap<u64, u64>,
+    /// At the leader, a text that completes the sentence "The node leads because …".
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leader_reason: Option<String>,
+}
+
+impl From<&Diagnostics> for PlacementReply {
+    fn from(diagnostics: &Diagnostics) -> PlacementReply {
+        let in_micros = |times: &BTreeMap<NodeId, Duration>| {
+            times.iter().map(|(node, time)| (node.0, u64::try_from(time.as_micros()).unwrap_or(u64::MAX))).collect()
+        };
+        PlacementReply {
+            round_trips_us: in_micros(&diagnostics.round_trips),
+            put_latencies_us: in_micros(&diagnostics.put_latencies),
+            leader_reason: diagnostics.leader_reason.map(|reason| reason.to_string()),
+        }
+    }
+}
+
+/// Whether a node can serve local reads.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LocalReadsReply {
+    /// `trusted`, `starting`, `inaccurate` or `stepped`. Unless the clock is trusted, every local read asks a quorum.
+    pub clock: String,
 }
 
 /// An engine option at one node.

@@ -37,7 +37,7 @@ pub enum ClientCommand {
     /// Print every change as it happens, until Ctrl-C
     Watch(WatchArgs),
     /// Show the status of every endpoint's node
-    Status,
+    Status(nodes::StatusArgs),
     /// Show the state of the log at every endpoint's node
     Log,
     /// List the members of the cluster; add, promote, demote, remove, replace one
@@ -60,7 +60,8 @@ impl ClientCommand {
     /// failed request passes through [`CommandContext::explain`].
     pub async fn run(self, context: &CommandContext, engines: &EngineCatalog) -> Result<(), CliError> {
         // The prompt has checked its endpoints at its start, and these commands check them after printing each node.
-        if !context.is_prompt() && !matches!(self, ClientCommand::Status | ClientCommand::Log | ClientCommand::Ping) {
+        if !context.is_prompt() && !matches!(self, ClientCommand::Status(_) | ClientCommand::Log | ClientCommand::Ping)
+        {
             context.check_one_cluster().await?;
         }
         match self.execute(context, engines).await {
@@ -80,7 +81,7 @@ impl ClientCommand {
             ClientCommand::Scan(arguments) => keys::scan(arguments, context).await,
             ClientCommand::Kv(arguments) => keys::kv(arguments, context).await,
             ClientCommand::Watch(arguments) => watch::watch(arguments, context).await,
-            ClientCommand::Status => nodes::status(context, engines).await,
+            ClientCommand::Status(arguments) => nodes::status(arguments, context, engines).await,
             ClientCommand::Log => nodes::log(context).await,
             ClientCommand::Members(arguments) => members::run(arguments, context).await,
             ClientCommand::Engine(arguments) => engine::run(arguments, context, engines).await,

@@ -181,6 +181,8 @@ mod tests {
             members: (1..=5).map(member).collect(),
             quorums: Default::default(),
             engine_options: Vec::new(),
+            placement: Default::default(),
+            local_reads: None,
         }
     }
 

@@ -16,6 +16,7 @@ pub(crate) mod nodes;
 pub(crate) mod one_cluster;
 mod options;
 pub mod output;
+mod placement;
 mod process_group;
 pub mod session;
 pub(crate) mod survey;

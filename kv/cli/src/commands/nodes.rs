@@ -17,6 +17,7 @@ use super::diagnosis::{is_member, wrong_port};
 use super::one_cluster;
 use super::options;
 use super::output::{self, BAD, GOOD, PLAIN, paint, table};
+use super::placement;
 use super::survey::survey;
 use crate::error::CliError;
 
@@ -24,6 +25,13 @@ use crate::error::CliError;
 pub struct NodeArgs {
     /// The node's id; without it, the cluster chooses
     node: Option<u64>,
+}
+
+#[derive(Args, Clone, Debug)]
+pub struct StatusArgs {
+    /// Also show the round trips between the nodes, and why the leader leads
+    #[arg(long)]
+    round_trips: bool,
 }
 
 struct Response<'a> {
@@ -54,7 +62,11 @@ impl Response<'_> {
     }
 }
 
-pub(crate) async fn status(context: &CommandContext, engines: &EngineCatalog) -> Result<(), CliError> {
+pub(crate) async fn status(
+    arguments: StatusArgs,
+    context: &CommandContext,
+    engines: &EngineCatalog,
+) -> Result<(), CliError> {
     let responses = ask_all(context).await?;
     // A partitioned node may have missed a switch.
     let statuses = responses.iter().filter_map(|response| response.status.as_ref().ok());
@@ -68,7 +80,9 @@ pub(crate) async fn status(context: &CommandContext, engines: &EngineCatalog) ->
     let statuses = responses.iter().filter_map(|response| response.status.as_ref().ok());
     let statuses: Vec<&StatusReply> = statuses.filter(|_| !context.connection.json).collect();
     options::summary(&statuses).iter().try_for_each(|line| output::line(line))?;
+    let placement = (arguments.round_trips && !statuses.is_empty()).then(|| placement::describe(&statuses));
     for status in statuses {
+        placement::clock_warning(status).iter().try_for_each(|warning| output::line(&paint(BAD, warning)))?;
         if let Some(warning) = days_left(status).and_then(DaysLeft::warning) {
             output::line(&paint(BAD, format!("node {}: {warning}", status.node_id)))?;
         }
@@ -88,7 +102,8 @@ pub(crate) async fn status(context: &CommandContext, engines: &EngineCatalog) ->
             days_left(node).map_or_else(|| "-".to_owned(), |DaysLeft(days)| format!("{days}d")),
         ]
         .join("\t")
-    })
+    })?;
+    placement.map_or(Ok(()), |text| output::line(&text))
 }
 
 /// Returns the members that were asked, and did not respond. The other nodes may not have noticed that yet, and still

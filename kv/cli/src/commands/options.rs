@@ -39,6 +39,7 @@ fn object(option: &EngineOption, engines: &[&str]) -> Value {
     let (kind, bounds) = match option.kind {
         OptionKind::Bool { .. } => ("boolean", None),
         OptionKind::Number { min, max, .. } => ("number", Some((min, max))),
+        OptionKind::Optional { max, .. } => ("number", Some((0, max))),
     };
     let (min, max) = bounds.unzip();
     json!({

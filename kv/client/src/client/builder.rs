@@ -120,8 +120,8 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets whether the client moves to the leader, and learns the addresses of the other members. The default is true.
-    /// Otherwise it connects only to its endpoints, which forward writes to the leader.
+    /// Sets whether the client learns the addresses of the other members, and moves to the leader, or to a node that is at least
+    /// 5 ms nearer. The default is true. Otherwise it connects only to its endpoints, which forward writes to the leader.
     #[must_use]
     pub fn follow_leader(mut self, follows_leader: bool) -> ClientBuilder {
         self.follows_leader = follows_leader;

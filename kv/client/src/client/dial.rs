@@ -92,6 +92,8 @@ pub(super) struct Connected {
     pub(super) target: Target,
     /// The duration of the TLS handshake. That of TCP's would be too short behind a proxy.
     pub(super) round_trip: Duration,
+    /// The shorter of the two handshakes. A busy node does not delay that of TCP, and a node behind a proxy counts as near.
+    pub(super) distance: Duration,
 }
 
 /// Returns whether the node speaks the extended protocol on this connection.
@@ -182,10 +184,12 @@ impl Dialer {
     }
 
     async fn connect(&self, connector: &TlsConnector, address: &str, target: Target) -> Result<Connected, DialError> {
+        let dialed_at = Instant::now();
         let socket = self.step(address, TcpStream::connect(target.socket)).await?;
         let began = Instant::now();
         let stream = self.step(address, connector.connect(target.host.clone(), socket)).await?;
-        Ok(Connected { stream, target, round_trip: began.elapsed() })
+        let round_trip = began.elapsed();
+        Ok(Connected { stream, target, round_trip, distance: round_trip.min(began - dialed_at) })
     }
 
     async fn step<T>(&self, address: &str, step: impl Future<Output = io::Result<T>>) -> Result<T, DialError> {

@@ -27,6 +27,7 @@ use tokio::sync::{Notify, watch};
 use super::addresses::Addresses;
 use super::clock;
 use super::dial::{Dialer, Target};
+use super::distances::Distances;
 use super::error::ClientError;
 use super::link::Link;
 use super::liveness::{Expected, StallTolerance};
@@ -87,6 +88,10 @@ pub(super) struct Driver {
     switch_due: Instant,
     /// The earliest time of the next attempt to move to the leader.
     leader_due: Instant,
+    distances: Distances,
+    /// The earliest time of the next attempt to move to a nearer node, and the number of such attempts.
+    nearer_due: Instant,
+    nearer_attempts: u32,
     /// The earliest time of an attempt while the client has no request and no watch.
     idle_due: Instant,
     failures: u32,
@@ -128,6 +133,9 @@ impl Driver {
             dial_due: now,
             switch_due: now,
             leader_due: now,
+            distances: Distances::default(),
+            nearer_due: now,
+            nearer_attempts: 0,
             idle_due: now,
             failures: 0,
             unhealthy_count: 0,

@@ -31,6 +31,8 @@ pub(super) struct Link {
     pub(super) is_refusing: bool,
     /// The number of attempts to leave this node that have led back to it.
     pub(super) returns: u32,
+    /// Whether the client has looked for a nearer node among the addresses that it has not measured.
+    pub(super) has_searched: bool,
     pub(super) leader_loss: LeaderLoss,
     stream: Stream,
     incoming: FrameReader,
@@ -43,7 +45,7 @@ pub(super) struct Link {
 
 impl Link {
     pub(super) fn new(id: LinkId, address: String, dialed: Dialed, now: Instant) -> Link {
-        let (Connected { stream, target, round_trip }, welcome) = dialed;
+        let (Connected { stream, target, round_trip, .. }, welcome) = dialed;
         Link {
             id,
             address,
@@ -53,7 +55,7 @@ impl Link {
             liveness: Liveness::new(round_trip, now),
             is_refusing: false,
             returns: 0,
-
+            has_searched: false,
             stream,
             incoming: FrameReader::new(),
             reads: 0,

@@ -10,6 +10,7 @@ mod addresses;
 mod builder;
 mod clock;
 mod dial;
+mod distances;
 mod driver;
 mod error;
 mod id_map;

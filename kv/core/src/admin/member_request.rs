@@ -60,7 +60,7 @@ fn check_settings(settings: &Settings, request: &MemberRequest) -> Result<(), Er
         )));
     }
     let options = settings.engines.options_of_member(engine, &request.engine_options, &settings.initial.options);
-    options.map(drop).map_err(Error::bad_input)
+    options.and_then(|_| settings.initial.options.check_named(&request.engine_options)).map_err(Error::bad_input)
 }
 
 /// A request that has passed the checks which do not depend on the current members.

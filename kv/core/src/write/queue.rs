@@ -10,7 +10,7 @@
 //! | | [once](WriteQueue::proposing_once) | [with retries](WriteQueue::with_retries) |
 //! | --- | --- | --- |
 //! | an entry gets no reply | the outcome is unknown | it is repeated in a [session](super::node_session) |
-//! | no permit is free | the writes wait [briefly](replica::throttle) | the writes wait for 100 ms, and then for a session |
+//! | no permit is free | the writes wait [briefly](replica::throttle) | the writes wait for [up to 100 ms](permit_deadline), and then for a session |
 //! | the deadlines within an entry, of which the earliest counts | differ by at most 10 ms | are [close](Deadline::is_close_to) |
 
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use futures_util::future::join_all;
 use kv_api::{Batch, Quantity, Reply, SessionLimit};
 use kv_machine::AuthState;
 use parking_lot::Mutex;
-use replica::throttle::{DEADLINE_SPREAD_MAX, PROPOSAL_PERMITS, Started, Throttle};
+use replica::throttle::{DEADLINE_SPREAD_MAX, PROPOSAL_PERMITS, Started, Throttle, WAIT_MAX};
 use runtime::time::{Instant, timeout_at};
 use tokio::sync::{Semaphore, oneshot};
 
@@ -38,6 +38,15 @@ const PERMIT_WAIT_MAX: Duration = Duration::from_millis(100);
 /// for admission, the other APIs would starve this queue.
 const SESSIONS_MAX: usize = 32;
 
+/// Returns until when writes wait for a permit, if the links delay a proposal by `path_delay`. Over short links, the permits
+/// are taken because the cluster is busy, and larger entries help. Over long links they are taken because entries travel, so
+/// further entries follow the previous entry at an interval that uses three quarters of the sessions.
+fn permit_deadline(path_delay: Option<Duration>, previous_entry_at: Instant) -> Instant {
+    let interval = |delay: Duration| (delay / (SESSIONS_MAX as u32 * 3 / 4)).clamp(WAIT_MAX, PERMIT_WAIT_MAX);
+    let long_path = path_delay.filter(|delay| *delay > WAIT_MAX * RETRYING_PERMITS as u32);
+    long_path.map_or_else(|| Instant::now() + PERMIT_WAIT_MAX, |delay| previous_entry_at + interval(delay))
+}
+
 /// The writes that wait for a shared entry.
 pub(super) struct WriteQueue {
     throttle: Throttle,
@@ -47,6 +56,7 @@ pub(super) struct WriteQueue {
     /// The sessions that have no batch, or `None` if the queue proposes each entry once.
     idle_sessions: Option<Mutex<Vec<NodeSession>>>,
     session_permits: Semaphore,
+    previous_entry_at: Mutex<Instant>,
 }
 
 impl WriteQueue {
@@ -57,6 +67,7 @@ impl WriteQueue {
             waiting: Mutex::default(),
             idle_sessions: None,
             session_permits: Semaphore::new(0),
+            previous_entry_at: Mutex::new(Instant::now()),
         })
     }
 
@@ -68,6 +79,7 @@ impl WriteQueue {
             waiting: Mutex::default(),
             idle_sessions,
             session_permits: Semaphore::new(SESSIONS_MAX),
+            previous_entry_at: Mutex::new(Instant::now()),
         })
     }
 
@@ -110,8 +122,11 @@ impl WriteQueue {
             return;
         };
         let first_due = self.waiting.lock().first().map_or_else(Instant::now, |(_, first)| first.deadline.start_by());
-        let _started =
-            timeout_at(first_due.min(Instant::now() + PERMIT_WAIT_MAX), self.throttle.permits.acquire()).await;
+        let is_full = self.throttle.permits.available_permits() == 0;
+        let path_delay = is_full.then(|| writer.backend.log.status().diagnostics.proposal_delay).flatten();
+        let permit_due = first_due.min(permit_deadline(path_delay, *self.previous_entry_at.lock()));
+        let _started = timeout_at(permit_due, self.throttle.permits.acquire()).await;
+        *self.previous_entry_at.lock() = Instant::now();
         let mut first_permit = timeout_at(first_due, self.session_permits.acquire()).await.ok();
         join_arrived().await;
         let mut proposals = Vec::new();

@@ -4,8 +4,8 @@ use axum::extract::{Request, State};
 use consensus_api::{ReplicaStatus, Role};
 use kv_api::mvcc;
 use kv_api::protocol::{
-    BallotReply, CompactReply, Consistency, DefragmentReply, DigestReply, REDIRECT_PARAMETER, RoleReply, StatusReply,
-    TransferReply, quorums_of,
+    BallotReply, CompactReply, Consistency, DefragmentReply, DigestReply, LocalReadsReply, REDIRECT_PARAMETER,
+    RoleReply, StatusReply, TransferReply, quorums_of,
 };
 use kv_core::Error;
 use kv_core::admin::member_id;
@@ -21,7 +21,8 @@ use super::sender::principal;
 pub(super) async fn status(State(context): SharedContext, request: Request) -> ApiResult {
     Query::parse(request.uri(), &[])?;
     let identity = context.service.settings().identity;
-    let ReplicaStatus { engine_name, engine, applied_index, snapshot_index, .. } = context.service.status().replica();
+    let ReplicaStatus { engine_name, engine, applied_index, snapshot_index, diagnostics, .. } =
+        context.service.status().replica();
     read_response(&StatusReply {
         engine: engine_name.to_string(),
         era: engine.ballot.era().number,
@@ -45,6 +46,8 @@ pub(super) async fn status(State(context): SharedContext, request: Request) -> A
             .settings()
             .engines
             .describe_options(engine_name, &context.service.settings().engine_options),
+        placement: diagnostics.as_ref().into(),
+        local_reads: diagnostics.local_reads.map(|local| LocalReadsReply { clock: local.clock.name().to_owned() }),
     })
 }
 

@@ -25,6 +25,7 @@ mod leases;
 mod locks;
 mod members;
 mod quorums;
+mod regions;
 mod seeds;
 mod slow_disks;
 mod slow_leader;

@@ -25,6 +25,8 @@ use crate::wire::{HelloError, HelloRejection, Leader, Purpose, Welcome};
 const REDIAL_BACKOFF: Backoff = Backoff { min: Duration::from_millis(20), max: Duration::from_millis(500) };
 /// The interval between attempts to reach the leader while another node serves the client.
 const LEADER_REDIAL_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval between attempts to reach a nearer node. It grows, because that node may be down or may refuse requests.
+const NEARER_BACKOFF: Backoff = Backoff { min: Duration::from_secs(2), max: Duration::from_secs(60) };
 /// How long a node is used before the client may leave it as unhealthy. The delay grows with each unhealthy node in a
 /// row, so that the client does not cycle through nodes that all fail.
 const SWITCH_BACKOFF: Backoff = Backoff { min: Duration::from_millis(250), max: Duration::from_secs(4) };
@@ -54,6 +56,8 @@ enum Reason {
     Leaderless,
     /// Another node leads, at this address.
     Leader(String),
+    /// These addresses [may be nearer](super::super::distances) than the active node.
+    Nearer(Vec<String>),
 }
 
 /// The address that an attempt ended at, and the outcome there.
@@ -142,14 +146,28 @@ impl Driver {
         if active.leader_loss.search_due().is_some() {
             return Some(Reason::Leaderless);
         }
-        let leader = self.leader.address.as_ref().filter(|_| self.follows_leader && !active.leads(&self.leader));
-        leader.filter(|address| **address != active.address).cloned().map(Reason::Leader)
+        if !self.follows_leader {
+            return None;
+        }
+        let leader = self.leader.address.as_ref().filter(|address| {
+            !active.leads(&self.leader)
+                && **address != active.address
+                && !self.distances.rules_out(address, &active.address)
+        });
+        let nearer = self.distances.candidates(self.addresses.all(), &active.address, !active.has_searched);
+        // Neither wish may starve the other: a leader or a near node can be unreachable for a long time.
+        let is_leader_first = nearer.is_empty() || self.leader_due < self.nearer_due;
+        match leader.filter(|_| is_leader_first) {
+            Some(address) => Some(Reason::Leader(address.clone())),
+            None => (!nearer.is_empty()).then_some(Reason::Nearer(nearer)),
+        }
     }
 
     /// Returns the earliest time of an attempt for this reason.
     fn due(&self, reason: &Reason) -> Instant {
         match reason {
             Reason::Leader(_) => self.leader_due,
+            Reason::Nearer(_) => self.nearer_due,
             Reason::Disconnected => self.dial_due,
             Reason::Leaderless => {
                 let due = self.active.as_ref().and_then(|it| it.leader_loss.search_due()).unwrap_or(self.dial_due);
@@ -167,7 +185,9 @@ impl Driver {
         // A node that refuses writes still serves stale reads. Those responses must not cancel every attempt.
         let continues = |attempt: &Attempt| match &reason {
             Some(reason) if *reason == attempt.reason => true,
-            None | Some(Reason::Leader(_) | Reason::Leaderless) => attempt.reason == Reason::Refusing,
+            None | Some(Reason::Leader(_) | Reason::Nearer(_) | Reason::Leaderless) => {
+                attempt.reason == Reason::Refusing
+            }
             Some(_) => false,
         };
         self.attempt = self.attempt.take().filter(continues);
@@ -177,20 +197,29 @@ impl Driver {
         if now < due {
             return Some(due);
         }
-        let (addresses, dialer, cluster) = (self.addresses(&reason), self.dialer.clone(), self.cluster);
-        // An endpoint that is no member's address may be a load balancer, and the only way to the other nodes.
-        let balancer = self.active.as_ref().filter(|active| {
-            let is_tried = matches!(reason, Reason::Leader(_)) || addresses.contains(&active.address);
-            !is_tried && active.may_be_balanced()
-        });
-        let delay = BALANCER_BACKOFF.delay(balancer.map_or(0, Link::excess_returns), self.random.next_u64());
-        let groups = Vec::from_iter([addresses].into_iter().chain(balancer.map(|link| vec![link.address.clone()])));
+        let ((groups, delay), dialer, cluster) = (self.groups(&reason), self.dialer.clone(), self.cluster);
         tracing::debug!(?reason, addresses = ?groups, "connecting");
         let task = runtime::spawn(dial_in_turn(dialer, groups, cluster, delay)).abort_on_drop();
         self.first_id_after_dial = self.tracker.next_id();
         self.tracker.hold_retries((reason == Reason::Refusing).then_some(now));
         self.attempt = Some(Attempt { reason, task });
         None
+    }
+
+    /// Returns the arguments of [`dial_in_turn`].
+    fn groups(&mut self, reason: &Reason) -> (Vec<Vec<String>>, Duration) {
+        if let Reason::Nearer(addresses) = reason {
+            // The nearest node responds first.
+            return (addresses.iter().map(|address| vec![address.clone()]).collect(), Duration::ZERO);
+        }
+        let addresses = self.addresses(reason);
+        // An endpoint that is no member's address may be a load balancer, and the only way to the other nodes.
+        let balancer = self.active.as_ref().filter(|active| {
+            let is_tried = matches!(reason, Reason::Leader(_)) || addresses.contains(&active.address);
+            !is_tried && active.may_be_balanced()
+        });
+        let delay = BALANCER_BACKOFF.delay(balancer.map_or(0, Link::excess_returns), self.random.next_u64());
+        (Vec::from_iter([addresses].into_iter().chain(balancer.map(|link| vec![link.address.clone()]))), delay)
     }
 
     /// Returns the addresses of an attempt, in the order of preference. There is at least one.
@@ -215,8 +244,15 @@ impl Driver {
     pub(super) fn on_dialed(&mut self, (address, outcome): Outcome) {
         let now = Instant::now();
         let Some(reason) = self.attempt.take().map(|attempt| attempt.reason.clone()) else { return };
+        if let Reason::Nearer(_) = reason {
+            return self.on_searched(address, &reason, outcome.ok(), now);
+        }
         self.addresses.try_last(&address);
-        let is_better = self.is_better(&reason, outcome.as_ref().ok().map(|(_, welcome)| welcome), now);
+        outcome.iter().for_each(|(connected, _)| self.distances.record(&address, connected.distance));
+        let is_farther = |active: &Link| self.distances.is_nearer(&active.address, &address);
+        let is_far_leader = matches!(reason, Reason::Leader(_)) && self.active.as_ref().is_some_and(is_farther);
+        let is_better =
+            !is_far_leader && self.is_better(&reason, outcome.as_ref().ok().map(|(_, welcome)| welcome), now);
         // After a return to the same node, the next attempt may follow at once.
         if is_better || self.active.as_ref().is_none_or(|active| active.excess_returns() > 0) {
             self.tracker.hold_retries(None);
@@ -237,6 +273,20 @@ impl Driver {
                 }
                 self.report_failure(error, now);
             }
+        }
+    }
+
+    /// Moves to the node that has responded first, if it is nearer and has a leader. A failure is no fault of the active node.
+    fn on_searched(&mut self, address: String, reason: &Reason, dialed: Option<Dialed>, now: Instant) {
+        self.nearer_due = now + NEARER_BACKOFF.delay(self.nearer_attempts, self.random.next_u64());
+        self.nearer_attempts = self.nearer_attempts.saturating_add(1);
+        let Some(active) = &mut self.active else { return };
+        active.has_searched = true;
+        let Some(dialed) = dialed else { return };
+        self.distances.forget(&address);
+        self.distances.record(&address, dialed.0.distance);
+        if self.distances.is_nearer(&address, &active.address) && dialed.1.leader.node.is_some() {
+            self.on_connected(address, reason, dialed, now);
         }
     }
 
@@ -278,7 +328,7 @@ impl Driver {
         tracing::debug!(node = link.welcome.node.0, address = link.address, ?reason, "connected");
         let is_to_leader = matches!(reason, Reason::Leader(_));
         if let Some(before) = self.active.take() {
-            self.unhealthy_count += u32::from(!is_to_leader);
+            self.unhealthy_count += u32::from(!is_to_leader && !matches!(reason, Reason::Nearer(_)));
             if matches!(reason, Reason::Silent | Reason::Unresponsive | Reason::Leaderless) {
                 self.tracker.on_link_lost(before.id, "the node did not respond");
             }
@@ -288,7 +338,10 @@ impl Driver {
         self.cluster = Some(link.welcome.cluster);
         self.leader_due = now + if is_to_leader { LEADER_REDIAL_INTERVAL } else { Duration::ZERO };
         self.dial_due = now;
-        self.switch_due = now + SWITCH_BACKOFF.delay(self.unhealthy_count, self.random.next_u64());
+        let jitter = self.random.next_u64();
+        // After a crash, many clients connect at once, and their slow handshakes make a near node seem far.
+        self.nearer_due = self.nearer_due.max(now + NEARER_BACKOFF.delay(0, jitter));
+        self.switch_due = now + SWITCH_BACKOFF.delay(self.unhealthy_count, jitter);
         self.set_leader(link.welcome.leader.clone());
         // The known nodes may all be removed from the cluster before this client hears of another leader.
         self.set_members(&link.welcome.members);

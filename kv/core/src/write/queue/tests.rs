@@ -5,7 +5,6 @@
 use consensus_api::Rejection;
 use kv_api::{Command, Expect, Replies};
 use kv_machine::AuthChange;
-use replica::throttle::WAIT_MAX;
 
 use super::*;
 use crate::error::AuthError;

@@ -1,0 +1,84 @@
+//! Decides whether another node is nearer to the client. This module does no I/O and reads no clock.
+//!
+//! A client normally moves to the leader, which saves a hop. Across regions it stays at its nearest node instead: the leader
+//! then learns where the requests come from, and direct acknowledgements and local reads take effect.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A smaller difference is no reason to prefer a node.
+const NEGLIGIBLE: Duration = Duration::from_millis(5);
+/// A leader counts as far only after this many measurements, because a busy machine lengthens some of them.
+const MEASUREMENTS_MIN: u32 = 3;
+const ADDRESSES_MAX: usize = 256;
+
+/// The shortest round trip to each address, and the number of measurements.
+#[derive(Debug, Default)]
+pub(super) struct Distances(BTreeMap<String, (Duration, u32)>);
+
+impl Distances {
+    pub(super) fn record(&mut self, address: &str, round_trip: Duration) {
+        if self.0.len() >= ADDRESSES_MAX {
+            self.0.clear();
+        }
+        let (shortest, count) = self.0.entry(address.to_owned()).or_insert((round_trip, 0));
+        (*shortest, *count) = (round_trip.min(*shortest), count.saturating_add(1));
+    }
+
+    /// Forgets an address, which has turned out to be farther than it was.
+    pub(super) fn forget(&mut self, address: &str) {
+        self.0.remove(address);
+    }
+
+    fn of(&self, address: &str) -> Option<Duration> {
+        self.0.get(address).map(|(shortest, _)| *shortest)
+    }
+
+    /// Returns whether `one` is known to be clearly nearer than `other`.
+    pub(super) fn is_nearer(&self, one: &str, other: &str) -> bool {
+        self.of(one).zip(self.of(other)).is_some_and(|(one, other)| one + NEGLIGIBLE <= other)
+    }
+
+    /// Returns whether the client needs no further measurement to prefer its node to the leader.
+    pub(super) fn rules_out(&self, leader: &str, active: &str) -> bool {
+        self.is_nearer(active, leader) && self.0.get(leader).is_some_and(|(_, count)| *count >= MEASUREMENTS_MIN)
+    }
+
+    /// Returns the addresses that are nearer than the active node. With `has_unknown`, those that may be nearer count too.
+    pub(super) fn candidates(&self, addresses: &[String], active: &str, has_unknown: bool) -> Vec<String> {
+        if self.of(active).is_none_or(|round_trip| round_trip < NEGLIGIBLE) {
+            return Vec::new();
+        }
+        let is_candidate = |it: &&String| self.is_nearer(it, active) || has_unknown && self.of(it).is_none();
+        addresses.iter().filter(is_candidate).cloned().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MILLISECOND: Duration = Duration::from_millis(1);
+
+    #[test]
+    fn one_short_round_trip_shows_that_the_leader_is_near() {
+        let mut distances = Distances::default();
+        distances.record("follower", MILLISECOND);
+        (0..2).for_each(|_| distances.record("leader", 40 * MILLISECOND));
+        assert!(distances.is_nearer("follower", "leader") && !distances.rules_out("leader", "follower"));
+        distances.record("leader", 6 * MILLISECOND);
+        assert!(distances.rules_out("leader", "follower"));
+        distances.record("leader", 5 * MILLISECOND);
+        assert!(!distances.is_nearer("follower", "leader"));
+    }
+
+    #[test]
+    fn only_a_client_that_is_far_from_its_node_searches() {
+        let (mut distances, all) = (Distances::default(), ["near", "far", "new"].map(str::to_owned));
+        distances.record("near", 4 * MILLISECOND);
+        distances.record("far", 40 * MILLISECOND);
+        assert!(distances.candidates(&all, "near", true).is_empty());
+        assert_eq!(distances.candidates(&all, "far", true), ["near", "new"]);
+        assert_eq!(distances.candidates(&all, "far", false), ["near"]);
+    }
+}
