@@ -23,6 +23,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsConnector;
 
+use super::distances::round_trip_by_kernel;
 use crate::Credentials;
 use crate::resolver::Resolver;
 use crate::staggered;
@@ -92,7 +93,7 @@ pub(super) struct Connected {
     pub(super) target: Target,
     /// The duration of the TLS handshake. That of TCP's would be too short behind a proxy.
     pub(super) round_trip: Duration,
-    /// The shorter of the two handshakes. A busy node does not delay that of TCP, and a node behind a proxy counts as near.
+    /// The round trip of TCP's handshake. A node behind a proxy counts as near.
     pub(super) distance: Duration,
 }
 
@@ -186,10 +187,10 @@ impl Dialer {
     async fn connect(&self, connector: &TlsConnector, address: &str, target: Target) -> Result<Connected, DialError> {
         let dialed_at = Instant::now();
         let socket = self.step(address, TcpStream::connect(target.socket)).await?;
-        let began = Instant::now();
+        let (began, by_kernel) = (Instant::now(), round_trip_by_kernel(&socket));
         let stream = self.step(address, connector.connect(target.host.clone(), socket)).await?;
         let round_trip = began.elapsed();
-        Ok(Connected { stream, target, round_trip, distance: round_trip.min(began - dialed_at) })
+        Ok(Connected { stream, target, round_trip, distance: by_kernel.unwrap_or(round_trip.min(began - dialed_at)) })
     }
 
     async fn step<T>(&self, address: &str, step: impl Future<Output = io::Result<T>>) -> Result<T, DialError> {

@@ -1,4 +1,4 @@
-//! Decides whether another node is nearer to the client. This module does no I/O and reads no clock.
+//! Decides whether another node is nearer to the client.
 //!
 //! A client normally moves to the leader, which saves a hop. Across regions it stays at its nearest node instead: the leader
 //! then learns where the requests come from, and direct acknowledgements and local reads take effect.
@@ -6,11 +6,38 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use runtime::net::TcpStream;
+
 /// A smaller difference is no reason to prefer a node.
 const NEGLIGIBLE: Duration = Duration::from_millis(5);
 /// A leader counts as far only after this many measurements, because a busy machine lengthens some of them.
 const MEASUREMENTS_MIN: u32 = 3;
 const ADDRESSES_MAX: usize = 256;
+
+/// Returns the kernel's measurement of a new connection's round trip. The client's own clock also measures how long its task
+/// has waited for a CPU, so on a busy machine a node on loopback would seem far.
+#[cfg(target_os = "linux")]
+#[allow(unsafe_code, reason = "neither socket2 nor rustix reads `TCP_INFO`")]
+pub(super) fn round_trip_by_kernel(stream: &TcpStream) -> Option<Duration> {
+    let mut round_trip = None;
+    let read = |socket: &tokio::net::TcpStream| {
+        let (socket, mut length) =
+            (std::os::fd::AsRawFd::as_raw_fd(socket), size_of::<libc::tcp_info>() as libc::socklen_t);
+        // SAFETY: The struct has only integers, and the call writes at most `length` bytes to it.
+        let (result, info) = unsafe {
+            let mut info: libc::tcp_info = std::mem::zeroed();
+            (libc::getsockopt(socket, libc::IPPROTO_TCP, libc::TCP_INFO, (&raw mut info).cast(), &raw mut length), info)
+        };
+        round_trip = (result == 0).then(|| Duration::from_micros(info.tcpi_rtt.into()));
+        Ok(())
+    };
+    stream.configure(read).ok().and(round_trip)
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn round_trip_by_kernel(_: &TcpStream) -> Option<Duration> {
+    None
+}
 
 /// The shortest round trip to each address, and the number of measurements.
 #[derive(Debug, Default)]
@@ -59,6 +86,16 @@ mod tests {
     use super::*;
 
     const MILLISECOND: Duration = Duration::from_millis(1);
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_busy_client_measures_loopback_as_near() -> std::io::Result<()> {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
+        let (address, stall) = (listener.local_addr()?, async { std::thread::sleep(4 * NEGLIGIBLE) });
+        let (stream, ()) = futures_util::future::join(TcpStream::connect(address), stall).await;
+        assert!(round_trip_by_kernel(&stream?).is_some_and(|round_trip| round_trip < NEGLIGIBLE));
+        Ok(())
+    }
 
     #[test]
     fn one_short_round_trip_shows_that_the_leader_is_near() {
