@@ -95,7 +95,10 @@ tests!(each_engine: [metrics_show_requests_and_a_lost_peer]);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_metric_is_documented_and_every_named_metric_exists() {
-    let cluster = Cluster::start("raft", 1).await;
+    // Only a cluster with local reads has their metrics.
+    let flags = ["--engine-option=local-reads-hold-ms=1", "--engine-option=local-reads-clock-skew-ms=1"];
+    let cluster = Cluster::start_with("raft", 1, &flags).await;
+    cluster.wait_for_status(1, "it reports its clock", |status| status.local_reads.is_some()).await;
     let (text, page) = (scrape(&cluster, 1, CLASSIC), read("docs/metrics.md"));
     let exported = names(&text);
     let rows = page.lines().map(|line| line.split('|').map(str::trim).collect::<Vec<_>>());

@@ -6,8 +6,9 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use consensus_api::{
-    EngineConfig, EngineError, EngineInfo, EngineStatus, Leadership, LogTime, Membership, MonoTime, NodeId, Payload,
-    Protocol, ProtocolInput, ProtocolOutput, ReadMode, Recovered, Rejection, RequestId, Rollback, codec,
+    EngineConfig, EngineError, EngineInfo, EngineStatus, Leadership, LogId, LogIndex, LogTime, Membership, MonoTime,
+    NodeId, Payload, Protocol, ProtocolInput, ProtocolOutput, QuorumView, ReadMode, Recovered, Rejection, RequestId,
+    Rollback, codec,
 };
 
 use super::{CarriedEntries, DescribedProtocol, DurableClaims, Family, Invariant, InvariantError, Sending};
@@ -109,5 +110,13 @@ impl<P: Protocol, I: 'static> Protocol for General<P, I> {
 
     fn read_mode(&self, mode: ReadMode) -> Option<ReadMode> {
         self.0.read_mode(mode)
+    }
+
+    fn quorum_view(&self) -> Option<QuorumView<'_>> {
+        self.0.quorum_view()
+    }
+
+    fn committed_at_most(&self, last: LogId) -> LogIndex {
+        self.0.committed_at_most(last)
     }
 }

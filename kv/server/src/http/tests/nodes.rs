@@ -27,6 +27,7 @@ async fn the_status_has_every_field() {
         "engine": "raft",
         "era": 0,
         "cluster_version": 1,
+        "placement": {"round_trips_us": {}, "put_latencies_us": {}},
         "certificate_expires_unix_s": node.service.status().certificate_expires_unix_s(),
         "node_id": 1,
         "cluster_id": "000000000000000000000000000000c1",
