@@ -5,7 +5,7 @@
 //!   with:     origin ──▶ leader ──▶ voters ──────────────▶ origin       three
 //! ```
 //!
-//! An entry is committed by what a quorum has stored, whoever observes it ("Paxos Made Simple" §2.3). The rules:
+//! An entry is committed by what a quorum has stored, and any node may observe that ("Paxos Made Simple" §2.3). The rules:
 //!
 //! 1. After a sync, a voter sends all members an [`Acknowledgement`] of the entries of its current round. So in Raft, only
 //!    copies in the entry's own term count (figure 8 of the paper). The leader acknowledges too: its append proves nothing,
