@@ -2,20 +2,22 @@
 (* The engine in `engine-multipaxos`: Multi-Paxos (Lamport, "Paxos Made Simple", 2001; a bare    *)
 (* section number refers to this paper) with crashes that lose unsynced writes, promises as      *)
 (* ranges, slots that promises show to be chosen, flexible write quorums, membership changes,    *)
-(* catch-up, snapshots, ReadIndex and quorum reads. The options have their default values.       *)
+(* catch-up, snapshots, ReadIndex, quorum reads and direct acknowledgements. The other options   *)
+(* have their default values.                                                                    *)
 (*                                                                                               *)
 (* Left out are the clocks of leases, engine switches and replaced disks. So is whatever only    *)
 (* decides when a step is taken: timers, pre-vote, Nack, leadership transfer, flow control, the  *)
 (* requests for values, and the write that records a new configuration. A message carries one    *)
 (* entry here, and an action commits one slot, so a step of the engine is several actions.       *)
 (* An action has the name of a function of the engine, and its comment names the file.           *)
-EXTENDS Integers, Sequences, FiniteSets
+EXTENDS Integers, Sequences, FiniteSets, Acknowledgements
 
 CONSTANTS
     Node,           \* Integers from 1 to 9. A node that is not a voter is a learner.
     InitialVoters,  \* A subset of Node.
     Window,         \* The number of slots between a change of voters and its effect (section 3).
     WriteQuorum,    \* The size of a write quorum, or 0 for a majority.
+    DirectAcks,     \* The nodes that have the option `direct-acks`.
     Command, Read   \* The commands, which are positive integers, and the names of the reads.
 
 VARIABLES
@@ -78,7 +80,7 @@ Blank ==
      prepared |-> 0,        \* The version of the last configuration that has promised.
      accepts |-> {},        \* <<slot, node>> for each acceptance of an open slot.
      round |-> 0,           \* The leader's last read round.
-     reads |-> {},          \* The reads that wait for a round: [read, index, round].
+     reads |-> {},          \* The reads that wait for a round: [read, index, raised, round].
      confirms |-> {}]       \* <<round, node>> for each node's last reply to a heartbeat.
 
 ChosenThrough(s) == Len(s.committed)
@@ -345,6 +347,29 @@ OnHeartbeat(n, m) ==
        IN Step(n, [s EXCEPT !.chosenRanges = Above(@ \cup m.chosenRange, ChosenThrough(s))],
                IF m.round > 0 THEN {reply} ELSE {}, {})
 
+(* ---- Direct acknowledgements (section 2.3, extensions/direct_acks.rs) ----------------------- *)
+\* The slots in which node n holds a value of this ballot. Only the leader commits a change.
+Countable(n, ballot) ==
+    IF n \notin DirectAcks THEN {}
+    ELSE {e.slot : e \in {f \in node[n].log : f.ballot = ballot /\ f.value.version = 0}}
+
+\* A node may acknowledge any runs of its entries at any time. An entry that it has learnt counts
+\* like an entry that it has accepted, which is harmless, because its value is chosen.
+AcknowledgeWrite(n, runs) ==
+    /\ \A run \in runs : run.first..run.last \subseteq Countable(n, run.ballot)
+    /\ Step(n, node[n], {}, {[type |-> "Acknowledgement", from |-> n, ballot |-> run.ballot,
+                              first |-> run.first, last |-> run.last] : run \in runs})
+
+\* A follower counts the next slot itself. An acknowledgement of the ballot's owner shows that the
+\* owner raises its read index. No follower counts in the window of a change: the new voters could
+\* then commit, while the old voters still confirm reads for a leader that knows nothing of it.
+OnStored(n, acks) ==
+    /\ n \in DirectAcks /\ node[n].role = "follower" /\ CurrentConfig(node[n]) = node[n].latest
+    /\ \E e \in At(node[n].log, ChosenThrough(node[n]) + 1) :
+        /\ \E ack \in acks : ack.ballot = e.ballot /\ ack.from = Owner(e.ballot)
+        /\ IsWriteQuorum(Acknowledgers(acks, e.ballot, e.slot), CurrentConfig(node[n]))
+        /\ Step(n, ChooseNext(node[n]), {}, {})
+
 (* ---- Syncs and crashes (section 2.5) -------------------------------------------------------- *)
 \* lib.rs. The first `count` writes are synced. A proposer counts its own promise and its own
 \* acceptances only once they are durable.
@@ -416,9 +441,11 @@ OnSnapshotInstalled(n, m) ==
        IN Step(n, Install(IF isOvertaken THEN Follower(s) ELSE s, m.values), {}, {})
 
 (* ---- Reads ---------------------------------------------------------------------------------- *)
-\* All modes end with a ReadState. Any node that has committed its index may serve the read.
+\* All modes end with a ReadState. It has the protocol's index, and the index to which direct
+\* acknowledgements have raised it. Any node that has committed the latter may serve the read.
 IsWaiting(r) == readFloor[r] # None /\ readResult[r] = None
-ReadState(r, index) == [type |-> "ReadState", read |-> r, index |-> index]
+ReadState(r, index, raised) ==
+    [type |-> "ReadState", read |-> r, index |-> index, raised |-> raised]
 
 BeginRead(r) ==
     /\ readFloor[r] = None /\ readFloor' = [readFloor EXCEPT ![r] = Len(chosen)]
@@ -428,13 +455,15 @@ BeginRead(r) ==
 \* Whatever else the read could miss begins at index + 1, so the voters of that slot must have
 \* promised, and must confirm a round that starts after the read has arrived.
 ReadIndex(s) == InheritedThrough(s)
+RaisedReadIndex(n) == RaisedIndex(ReadIndex(node[n]), Countable(n, node[n].ballot))
 MayRead(s) ==
     /\ s.role = "leader" /\ s.prepared >= CurrentConfig(s).version
     /\ ReadIndex(s) + 1 <= ConfigKnownThrough(s) /\ ConfigAt(s, ReadIndex(s) + 1) = CurrentConfig(s)
 
 OnReadIndex(n, r) ==
     LET s == node[n]
-        waiting == [read |-> r, index |-> ReadIndex(s), round |-> s.round + 1]
+        waiting == [read |-> r, index |-> ReadIndex(s), raised |-> RaisedReadIndex(n),
+                    round |-> s.round + 1]
     IN IsWaiting(r) /\ MayRead(s) /\ Step(n, [s EXCEPT !.reads = @ \cup {waiting}], {}, {})
 
 \* reads.rs. A lease saves the round once the inherited slots are chosen. This module has no
@@ -442,8 +471,8 @@ OnReadIndex(n, r) ==
 OnLeaseRead(n, r) ==
     LET s == node[n] IN
     /\ IsWaiting(r) /\ MayRead(s) /\ ReadIndex(s) = ChosenThrough(s)
-    /\ ChosenThrough(s) >= readFloor[r]     \* The assumption.
-    /\ Step(n, s, {ReadState(r, ChosenThrough(s))}, {})
+    /\ RaisedReadIndex(n) >= readFloor[r]   \* The assumption.
+    /\ Step(n, s, {ReadState(r, ChosenThrough(s), RaisedReadIndex(n))}, {})
 
 OnHeartbeatReply(n, m) ==               \* replication.rs
     /\ m.type = "HeartbeatReply" /\ m.ballot = node[n].ballot /\ node[n].role = "leader"
@@ -456,7 +485,7 @@ TakeConfirmed(n, r) ==
         /\ w.read = r /\ w.round <= s.round
         /\ IsWriteQuorum({n} \cup {c[2] : c \in {d \in s.confirms : d[1] >= w.round}},
                          CurrentConfig(s))
-        /\ Step(n, [s EXCEPT !.reads = @ \ {w}], {ReadState(w.read, w.index)}, {})
+        /\ Step(n, [s EXCEPT !.reads = @ \ {w}], {ReadState(w.read, w.index, w.raised)}, {})
 
 \* Quorum reads (extensions/quorum_reads.rs; Charapko, Ailijiang & Demirbas, 2019). An acceptor
 \* reports what it has accepted, since it may not know yet that this is chosen. A query names its
@@ -483,10 +512,10 @@ ApplyReports(n, r, v) ==
         reports == {m \in s.reports : m.read = r}
     IN /\ v >= ChosenThrough(s) /\ v + 1 <= ConfigKnownThrough(s)
        /\ IsElectionQuorum(Senders({m \in reports : m.last <= v}), ConfigAt(s, v + 1))
-       /\ Step(n, [s EXCEPT !.reports = @ \ reports], {ReadState(r, v)}, {})
+       /\ Step(n, [s EXCEPT !.reports = @ \ reports], {ReadState(r, v, v)}, {})
 
 FinishRead(n, m) ==
-    /\ m.type = "ReadState" /\ IsWaiting(m.read) /\ ChosenThrough(node[n]) >= m.index
+    /\ m.type = "ReadState" /\ IsWaiting(m.read) /\ ChosenThrough(node[n]) >= m.raised
     /\ readResult' = [readResult EXCEPT ![m.read] = ChosenThrough(node[n])]
     /\ UNCHANGED <<node, disk, writes, net, proposed, chosen, readFloor>>
 
@@ -502,7 +531,8 @@ Next ==
     \/ \E n \in Node :
         \/ ChooseKnownToAcceptors(n) \/ ChooseAcceptedByQuorum(n) \/ BecomeFollower(n)
         \/ ReproposeOpenSlots(n) \/ ProposeNoops(n) \/ SendAcceptQuery(n)
-        \/ AdvanceChosen(n) \/ FollowLeaderCommit(n)
+        \/ AdvanceChosen(n) \/ FollowLeaderCommit(n) \/ OnStored(n, AcksIn(net))
+        \/ \E runs \in SUBSET [ballot : Nat, first : Nat, last : Nat] : AcknowledgeWrite(n, runs)
         \/ \E entries \in SUBSET Available(node[n], 1) :
             BecomeLeader(n, entries) \/ FinishNewConfig(n, entries)
         \/ \E i \in Nat : \/ Campaign(n, i) \/ RequestPromises(n, i) \/ OnTrimmed(n, i)

@@ -2,20 +2,21 @@
 (* QuePaxa as `engine-quepaxa` implements it. The protocol for one slot is from Tennage et al.,
    "QuePaxa: Escaping the Tyranny of Timeouts in Consensus", SOSP 2023, section 4.2: registers,
    the fast path and the slow path. The engine adds epochs, restarts, membership changes,
-   catch-up, snapshots and quorum reads, and this module has them too. It leaves out all timers,
-   so a node may hedge, claim the leadership or stop leading at any time. It also leaves out
-   forwarding, batches of slots, limits, store ids, engine switches, and the wait for a
-   membership change to settle. Messages carry the values that the engine only names.
+   catch-up, snapshots, quorum reads and direct acknowledgements, and this module has them too. It
+   leaves out all timers, so a node may hedge, claim the leadership or stop leading at any time.
+   It also leaves out forwarding, batches of slots, limits, store ids, engine switches, and the wait
+   for a membership change to settle. Messages carry the values that the engine only names.
 
    File names refer to engine-quepaxa/src. Some operators are declared RECURSIVE only because
    tla-checker then does not inline them, and is several times faster. *)
-EXTENDS Integers, Sequences, FiniteSets
+EXTENDS Integers, Sequences, FiniteSets, Acknowledgements
 
 CONSTANTS
     Node, Command,   \* Sets of positive integers. Node ids break ties between priorities.
     Read, InitialVoters,
     LeaderPriority,  \* The highest priority, H in the paper.
     Draws,           \* The possible random priorities: a subset of [Node -> 1..LeaderPriority - 1].
+    DirectAcks,      \* The nodes that have the option `direct-acks`.
     SlowDisks        \* The nodes that sync in a separate step. The others sync each write at once.
 
 VARIABLES
@@ -289,6 +290,29 @@ DecideOpenSlots(n, received) ==
                     ELSE {Decided(s, own.slot, own.value)}, {})
 
 -----------------------------------------------------------------------------
+(* Direct acknowledgements: extensions/direct_acks.rs. The `ballot` is an epoch's number. *)
+
+(* Only a register of the fast path counts, for the reason given at OnRecordRun. Only the leader
+   decides a value that ends the epoch. *)
+Countable(s, e) ==
+    {r.slot : r \in {x \in s.registers : x.epoch = e /\ IsFast(x) /\ ~EndsEpoch(x.first.value)}}
+
+AcknowledgeWrite(n, runs) ==
+    /\ n \in DirectAcks
+    /\ \A run \in runs : run.first..run.last \subseteq Countable(node[n], run.ballot)
+    /\ Step(n, node[n], {}, {[type |-> "Acknowledgement", from |-> n, ballot |-> run.ballot,
+                              first |-> run.first, last |-> run.last] : run \in runs})
+
+(* A node observes the decision of the fast path, and takes the value from its own entry. As in the
+   other engines, it waits for an acknowledgement of the leader. *)
+OnStored(n, acks) ==
+    \E s \in {node[n]} : \E own \in RegisterIn(s, NextSlot(s), s.epoch.number) :
+        /\ n \in DirectAcks /\ Favourite(own).id = LeaderId
+        /\ \E ack \in acks : ack.ballot = own.epoch /\ ack.from = s.epoch.leader.node
+        /\ IsMajority(Acknowledgers(acks, own.epoch, own.slot), s.epoch.voters)
+        /\ Step(n, Learn(s, own.slot, Favourite(own).value), {}, {})
+
+-----------------------------------------------------------------------------
 (* The slow path: proposer.rs, slot_proposer.rs, recorder.rs *)
 
 (* The proposer enters a step and sends its requests. In phase 0, `draw` has a priority for each
@@ -468,7 +492,8 @@ LeaderValues(n) ==
 Next ==
     \/ \E c \in Command : AppendCommand(c)
     \/ \E n \in Node :
-        \/ OnPersisted(n) \/ DecideOpenSlots(n, network)
+        \/ OnPersisted(n) \/ DecideOpenSlots(n, network) \/ OnStored(n, AcksIn(network))
+        \/ \E runs \in SUBSET [ballot : Nat, first : Nat, last : Nat] : AcknowledgeWrite(n, runs)
         \/ \E last \in 0..Len(node[n].log) : Restart(n, last)
         \/ \E value \in LeaderValues(n) : ProposeRun(n, value)
         \/ \E value \in ProposerValues(n), draw \in Draws : JoinSlot(n, value, draw)

@@ -3,8 +3,8 @@
    File names refer to engine-raft/src.
 
    Modelled: elections, replication, crashes that lose unsynced writes, membership changes,
-   flexible write quorums, snapshots, ReadIndex, lease reads, quorum reads, and entries fetched
-   from any peer.
+   flexible write quorums, snapshots, ReadIndex, lease reads, quorum reads, entries fetched
+   from any peer, and direct acknowledgements.
 
    Covered by allowing more than the engine does:
    - Any node may campaign or step down at any time. This covers timers, pre-vote, check-quorum,
@@ -16,12 +16,12 @@
 
    Left out: the clocks and grants behind a lease (see LeaseHolds), the forwarding of requests, a
    node that returns with a different disk, damaged disks, engine switches, and progress. *)
-EXTENDS Integers, Sequences, FiniteSets
+EXTENDS Integers, Sequences, FiniteSets, Quorums, Acknowledgements
 
 CONSTANTS
     Node, Command, \* Sets of positive integers.
     Founders,      \* The voters of the initial configuration.
-    WriteQuorum,   \* The fixed size of a write quorum, or 0 for a majority.
+    DirectAcks,    \* The nodes that have the option `direct-acks`.
     Read
 
 VARIABLES
@@ -35,10 +35,6 @@ vars == <<node, network, reads, proposed, chosen>>
 Nobody == 0
 NoCommand == 0
 None == -1
-Min(a, b) == IF a < b THEN a ELSE b
-Max(a, b) == IF a > b THEN a ELSE b
-Lowest(set) == CHOOSE a \in set : \A b \in set : a <= b
-Highest(set) == CHOOSE a \in set : \A b \in set : a >= b
 Prefix(log, length) == SubSeq(log, 1, length)
 After(log, index) == SubSeq(log, index + 1, Len(log))
 TermAt(log, index) == IF index = 0 THEN 0 ELSE log[index].term
@@ -46,28 +42,13 @@ Has(log, index, term) == index <= Len(log) /\ TermAt(log, index) = term
 Last(log) == [index |-> Len(log), term |-> TermAt(log, Len(log))]
 Committed(s) == Prefix(s.log, s.commit)
 -----------------------------------------------------------------------------
-(* Configurations and quorums (membership.rs, consensus-api/src/write_quorum.rs) *)
+(* Configurations (membership.rs). The module Quorums has their quorums. *)
 
-Config(voters, outgoing) == [voters |-> voters, outgoing |-> outgoing]
 NoConfig == Config({}, {})
 ConfigIndex(log) == Highest({0} \cup {i \in 1..Len(log) : log[i].config.voters # {}})
 
 (* The last configuration in a log is in force, committed or not (thesis 4.1). *)
 ConfigOf(log) == LET i == ConfigIndex(log) IN IF i = 0 THEN Config(Founders, {}) ELSE log[i].config
-
-Majority(size) == (size \div 2) + 1
-WriteSize(size) == IF WriteQuorum = 0 THEN Majority(size) ELSE WriteQuorum
-
-(* An election quorum intersects every write quorum (Howard, Malkhi & Spiegelman 2016). It is also
-   at least a majority, because the candidates share terms. *)
-ElectionSize(size) == Max(size + 1 - WriteSize(size), Majority(size))
-
-(* A joint configuration needs a quorum of both halves (thesis 4.3). *)
-Halves(config) == {config.voters, config.outgoing} \ {{}}
-IsWriteQuorum(nodes, config) ==
-    \A half \in Halves(config) : Cardinality(nodes \cap half) >= WriteSize(Cardinality(half))
-IsElectionQuorum(nodes, config) ==
-    \A half \in Halves(config) : Cardinality(nodes \cap half) >= ElectionSize(Cardinality(half))
 -----------------------------------------------------------------------------
 (* A node, its disk and its messages. An operator that takes a node's state `s` mostly returns the
    changed state. An action passes the final state to Step. *)
@@ -118,6 +99,7 @@ IsDurable(s, i) == \A w \in 1..(Len(s.writes) + 1) : Has(Disks(s)[w].log, i, Ter
 WaitsFor(s, m) ==
     CASE m.type = "Vote" -> Len(s.writes)
       [] m.type = "AppendReply" -> Len(s.writes)
+      [] m.type = "Acknowledgement" -> Len(s.writes)
       [] m.type \in {"RequestVote", "HeartbeatReply"} -> BallotWrite(s)
       [] OTHER -> 0
 
@@ -293,6 +275,33 @@ OnHeartbeat(m) ==
              ELSE {[type |-> "HeartbeatReply", from |-> m.to, to |-> m.from, term |-> m.term,
                     round |-> m.round]})
 -----------------------------------------------------------------------------
+(* Direct acknowledgements (extensions/direct_acks.rs) *)
+
+(* A copy of an entry of an earlier term proves nothing (figure 8). Only the leader commits a
+   change, because it counts by the new configuration. *)
+Countable(n) ==
+    IF n \notin DirectAcks THEN {}
+    ELSE {i \in 1..Len(node[n].log) :
+             node[n].log[i].term = node[n].term /\ node[n].log[i].config = NoConfig}
+
+(* A node may acknowledge any runs of its entries at any time. The message is for all nodes. *)
+AcknowledgeWrite(n, runs) ==
+    \E s \in {node[n]} :
+        /\ UNION {run.first..run.last : run \in runs} \subseteq Countable(n)
+        /\ Step(n, s, {[type |-> "Acknowledgement", from |-> n, ballot |-> s.log[run.last].term,
+                        first |-> run.first, last |-> run.last, leads |-> s.role = "leader"]
+                          : run \in runs})
+
+(* A follower applies the commit rule itself, with its committed configuration. It waits for an
+   acknowledgement of the leader, which shows that the leader raises its read index. *)
+OnStored(n, last, acks) ==
+    \E s \in {node[n]} :
+        /\ s.role = "follower" /\ s.commit < last /\ (s.commit + 1)..last \subseteq Countable(n)
+        /\ \E ack \in acks : ack.ballot = s.term /\ ack.leads
+        /\ \E config \in {ConfigOf(Committed(s))} :
+            \A i \in (s.commit + 1)..last : IsWriteQuorum(Acknowledgers(acks, s.term, i), config)
+        /\ Step(n, [s EXCEPT !.commit = last, !.follower.verified = Max(@, last)], {})
+-----------------------------------------------------------------------------
 (* Membership changes (membership.rs, which has a counter-example for each rule) *)
 
 (* Quorums intersect only between a configuration and its successor. So the previous change must be
@@ -401,9 +410,11 @@ SetReadIndex(r, index, n, state) ==
 (* ReadIndex (thesis 6.4). A new leader does not know how far its predecessors have committed, so
    the read waits for the no-op. Only a round that starts later shows that the node still leads. *)
 OnReadIndex(n, r) ==
-    \E s \in {node[n]} :
-        s.role = "leader" /\ BeginRead(r, n, [s EXCEPT !.lead.reads = @ \cup
-            {[id |-> r, round |-> s.lead.round + 1, index |-> Max(s.commit, TermStart(s))]}], {})
+    /\ node[n].role = "leader"
+    /\ \E s \in {node[n]} : \E index \in {Max(s.commit, TermStart(s))} :
+        BeginRead(r, n, [s EXCEPT !.lead.reads = @ \cup
+            {[id |-> r, round |-> s.lead.round + 1, index |-> index,
+              raised |-> RaisedIndex(index, Countable(n))]}], {})
 
 StartRound(n) == node[n].role = "leader" /\ Step(n, [node[n] EXCEPT !.lead.round = @ + 1], {})
 
@@ -416,7 +427,7 @@ TakeConfirmed(n, r) ==
     \E read \in {q \in node[n].lead.reads : q.id = r}, s \in {node[n]} :
         LET Confirmed(p) == IF p = n THEN s.lead.round ELSE s.lead.confirmed[p]
         IN /\ IsWriteQuorum({p \in Node : Confirmed(p) >= read.round}, ConfigOf(s.log))
-           /\ SetReadIndex(r, read.index, n, [s EXCEPT !.lead.reads = @ \ {read}])
+           /\ SetReadIndex(r, read.raised, n, [s EXCEPT !.lead.reads = @ \ {read}])
 
 (* An assumption: while a leader's lease is valid, no later leader has been elected. lease.rs in
    crates/engine-core derives that from a bound on the drift of the clocks. *)
@@ -426,7 +437,8 @@ LeaseHolds(n) == \A p \in Node : Last(node[p].log).term <= node[n].term
 OnLeaseRead(n, r) ==
     /\ node[n].role = "leader" /\ LeaseHolds(n) /\ node[n].commit >= TermStart(node[n])
     /\ reads[r].floor = None
-    /\ reads' = [reads EXCEPT ![r].floor = Len(chosen), ![r].index = node[n].commit]
+    /\ reads' = [reads EXCEPT ![r].floor = Len(chosen),
+                              ![r].index = RaisedIndex(node[n].commit, Countable(n))]
     /\ UNCHANGED <<node, network, proposed, chosen>>
 
 (* A quorum read asks the voters where their logs end. The read's id stands for boot and round. *)
@@ -500,6 +512,8 @@ Next ==
             Replicate(n, peers, ranges, notified)
         \/ \E voters \in SUBSET Node : AppendMembership(n, voters)
         \/ \E i \in Nat : OnNack(n, i) \/ Apply(n, i) \/ OnTrimmed(n, i) \/ Recover(n, i)
+        \/ \E runs \in SUBSET [first : Nat, last : Nat] : AcknowledgeWrite(n, runs)
+        \/ \E last \in Nat : OnStored(n, last, AcksIn(network))
         \/ \E p \in Node : ResetProgress(n, p) \/ SendSnapshot(n, p)
         \/ \E p \in Node, prev, last \in Nat : OnFetch(n, p, prev, last)
         \/ \E r \in Read : \/ OnReadIndex(n, r) \/ TakeConfirmed(n, r) \/ OnLeaseRead(n, r)

@@ -121,7 +121,7 @@ class Check:
         return ""
 
     def check_bug(self, directory):
-        module = directory / f"{self.spec}.tla"
+        module = directory / f"{self.entry.get('module', self.spec)}.tla"
         text = module.read_text()
         if (count := text.count(self.entry["from"])) != 1:
             raise Failure(f"the text `from` occurs {count} times in {module.name}; it must occur once")

@@ -175,6 +175,35 @@ FlexibleRead ==
                   <<"OnReadIndex", 1, 1>>, <<"SendHeartbeat", 1, 1>>},
      links |-> {{1, 2}}, slow |-> {1}]
 
+\* A node acknowledges the entry that it holds in a slot to all nodes, whatever the links.
+Acknowledge(nodes, slot) == {<<"AcknowledgeWrite", n, slot>> : n \in nodes}
+
+AcksCrash ==
+    [script |-> Elect(11, 2) \o Submit(11, 1) \o Do("AcknowledgeWrite", 1, 1) \o Copy(11, 2),
+     choices |-> Acknowledge({2}, 1)
+                    \cup {<<"Recover", 2, 0>>, <<"Campaign", 3, 2>>, <<"ProposeOrQueue", 3, 2>>},
+     links |-> {{2, 3}}, slow |-> {2}]
+
+AcksBallots ==
+    [script |-> Rivals \o Do("BecomeFollower", 1, 0), choices |-> Acknowledge({1, 2, 3}, 1),
+     links |-> {{1, 2}, {2, 3}}, slow |-> {}]
+
+AcksRead ==
+    [script |-> Elect(11, 2) \o Submit(11, 1) \o Copy(11, 2) \o Do("AcknowledgeWrite", 2, 1),
+     choices |-> Acknowledge({1}, 1)
+                    \cup {<<"BeginRead", 1, 1>>, <<"OnReadIndex", 1, 1>>, <<"SendHeartbeat", 1, 1>>},
+     links |-> {{1, 2}}, slow |-> {}]
+
+\* Nodes 1, 2 and 4 know that the change in slot 1 is chosen. Slot 2 is the rest of its window.
+AcksMove ==
+    [script |-> Elect(11, 2) \o Do("ChangeMembership", 1, {4}) \o Copy(11, 2) \o Count(11)
+                    \o Do("SendLearned", 1, 1) \o Do("OnLearned", 4, 0) \o Do("ProposeNoops", 1, 0)
+                    \o Do("OnLearned", 2, 0) \o Copy(11, 2) \o Copy(11, 4)
+                    \o Do("AcknowledgeWrite", 1, 2) \o Do("AcknowledgeWrite", 2, 2),
+     choices |-> {<<"Campaign", 4, 2>>, <<"ProposeOrQueue", 4, 1>>, <<"BeginRead", 1, 1>>,
+                  <<"OnReadIndex", 1, 1>>, <<"SendHeartbeat", 1, 1>>},
+     links |-> {{1, 2}, {4}}, slow |-> {}]
+
 -----------------------------------------------------------------------------
 (* The steps that the plan allows                                                                *)
 
@@ -214,7 +243,7 @@ IsNews(m, n, s) ==
 
 Deliveries(n) ==
     LET s == node[n]
-        news == {m \in net : Reaches(m, n) /\ IsNews(m, n, s)}
+        news == {m \in net \ AcksIn(net) : Reaches(m, n) /\ IsNews(m, n, s)}
     IN {step \in UNION {{<<action, n, m>> : action \in Handlers[m.type]} : m \in news} :
             step[1] = "CollectValue" => s.role = "candidate" \/ IsPreparing(s)}
 
@@ -225,7 +254,7 @@ FollowUps(n) ==
             CASE s.role = "candidate" ->
                     {"ChooseKnownToAcceptors", "ChooseAcceptedByQuorum", "BecomeLeader"}
               [] s.role = "leader" -> {"FinishNewConfig", "ReproposeOpenSlots", "TakeConfirmed"}
-              [] OTHER -> {}
+              [] OTHER -> IF n \in DirectAcks THEN {"OnStored"} ELSE {}
     IN {<<a, n, 0>> : a \in actions} \cup {<<"ApplyReports", n, m.read>> : m \in s.reports}
 
 Scripted(step) ==
@@ -277,6 +306,9 @@ MCNext ==
              [] a = "SendAcceptQuery" -> SendAcceptQuery(n)
              [] a = "OnAcceptQuery" -> OnAcceptQuery(n, x)
              [] a = "OnAccepted" -> OnAccepted(n, x)
+             [] a = "AcknowledgeWrite" ->
+                    AcknowledgeWrite(n, {[ballot |-> BallotAt(node[n].log, x), first |-> x, last |-> x]})
+             [] a = "OnStored" -> OnStored(n, AcksIn(net))
              [] a = "SendHeartbeat" -> SendHeartbeat(n, x, ChosenThrough(node[n]))
              [] a = "OnHeartbeat" -> OnHeartbeat(n, x)
              [] a = "Recover" -> \E commit \in 0..ChosenThrough(node[n]) : Recover(n, commit)

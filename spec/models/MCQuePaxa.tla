@@ -43,6 +43,9 @@ MCNext ==
         script' = Rest /\ OnResponse(a[1], d, network, draw)
     \/ \E a \in May("FinishStep"), draw \in Draws : \E d \in At(node[a[1]].driven, a[2]) :
         script' = Rest /\ FinishStep(a[1], d, network, draw)
+    \/ \E a \in May("AcknowledgeWrite") :
+        script' = Rest
+        /\ AcknowledgeWrite(a[1], {[ballot |-> node[a[1]].epoch.number, first |-> a[2], last |-> a[2]]})
     \/ \E a \in May("SendPage") : script' = Rest /\ SendPage(a[1], a[2])
     \/ \E a \in May("OnTrimmed") : script' = Rest /\ OnTrimmed(a[1], a[2])
     \/ \E a \in May("RequestSnapshot") : script' = Rest /\ RequestSnapshot(a[1], a[2])
@@ -51,6 +54,7 @@ MCNext ==
     \/ \E n \in May("Restart") : \E last \in 0..Len(node[n].log) :
         script' = Rest /\ Restarts < MaxRestarts /\ Restart(n, last)
     \/ \E n \in May("DecideOpenSlots") : script' = Rest /\ DecideOpenSlots(n, network)
+    \/ \E n \in May("OnStored") : script' = Rest /\ OnStored(n, AcksIn(network))
     \/ \E n \in May("OnDecided") : \E m \in Sent("Decided") : script' = Rest /\ OnDecided(n, m)
     \/ \E n \in May("OnLeaderRun") : \E m \in Sent("LeaderRun") :
         script' = Rest /\ OnLeaderRun(n, m)
@@ -198,6 +202,14 @@ SnapshotsScript ==
     [OnSnapshotInstalled |-> {2}, OnTrimmed |-> {<<2, 3>>}, OnPersisted |-> {2}, Restart |-> {2},
      OnRecordRun |-> {<<2, 3>>}, DecideOpenSlots |-> {1}, OnLeaderRun |-> {2},
      OnRecord |-> Asks(3, {2, 3}, 3), FinishStep |-> {<<3, 3>>}]>>
+
+(* Recorder 2 may get the leader's proposal first, or after that of node 3 on the slow path. *)
+DirectAcksScript ==
+    Elected(1, 3) \o Once("OnPersisted", 2) \o Once("ProposeRun", <<1, 2, A>>)
+        \o Once("AcknowledgeWrite", <<1, 2>>) \o Once("JoinSlot", <<3, 2, B>>) \o <<
+    [OnRecordRun |-> {<<2, 2>>}, AcknowledgeWrite |-> {<<2, 2>>}, OnPersisted |-> {2},
+     OnStored |-> {1, 2}, JoinSlot |-> {<<1, 2, A>>}, FinishStep |-> {<<3, 2>>},
+     OnRecord |-> Asks(3, {2, 3}, 2) \cup Asks(1, {2}, 2)]>>
 
 Reads(readers) ==
     [OnRead |-> readers, NextQuery |-> readers, OnReadQuery |-> Node, ApplyReports |-> readers,

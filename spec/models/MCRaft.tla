@@ -14,7 +14,8 @@
    Messages may also arrive repeatedly, except as IsRepeated says.
 
    A step is a tuple of an action's name and its arguments. A leader's further Appends are named
-   <<"Resend", leader, peer, prev, last>>. *)
+   <<"Resend", leader, peer, prev, last>>. A direct acknowledgement names one entry, and reaches
+   all nodes, whatever the links. *)
 EXTENDS Raft
 
 CONSTANT Model
@@ -40,8 +41,8 @@ Matters(m) ==
             m.term = s.term /\ s.role = "leader" /\ m.round > s.lead.confirmed[m.from]
       [] OTHER -> TRUE
 
-Deliverable == {m \in network : {m.from, m.to} \in links /\ Matters(m)}
-View == <<node, Deliverable, reads, proposed, chosen, script, events, sent>>
+Deliverable == {m \in network \ AcksIn(network) : {m.from, m.to} \in links /\ Matters(m)}
+View == <<node, Deliverable, AcksIn(network), reads, proposed, chosen, script, events, sent>>
 
 (* In a script, <<type, from, to>> delivers a message, and an Append is named by its last index. *)
 IsNamed(m, step) ==
@@ -65,6 +66,7 @@ Unbounded ==
     {<<"OnPersisted", n>> : n \in {n \in slow : node[n].writes # <<>>}}
     \cup {<<"CountOwnVote", n>> : n \in {n \in slow : LacksOwnVote(n)}}
     \cup {<<"OnSnapshotInstalled", n>> : n \in {n \in Node : node[n].installing}}
+    \cup {<<"OnStored", n>> : n \in DirectAcks}
     \cup {<<"TakeConfirmed", n>> : n \in {n \in Node : node[n].lead.reads # {}}}
     \cup {<<"TakeReady", n>> : n \in {n \in Node : node[n].quorumReads # {}}}
     \cup {<<"ReleaseRead", n, r>> : n \in Node, r \in {r \in Read : reads[r].index # None}}
@@ -133,6 +135,9 @@ MCNext ==
              [] name = "StepDown" -> StepDown(n)
              [] name = "OnNack" -> OnNack(n, step[3])
              [] name = "OnPropose" -> OnPropose(n, step[3])
+             [] name = "AcknowledgeWrite" ->
+                    AcknowledgeWrite(n, {[first |-> step[3], last |-> step[3]]})
+             [] name = "OnStored" -> OnStored(n, node[n].commit + 1, AcksIn(network))
              [] name = "AppendMembership" -> AppendMembership(n, step[3])
              [] name = "LeaveJointConfig" -> LeaveJointConfig(n)
              [] name = "Apply" -> Apply(n, step[3])
@@ -291,4 +296,22 @@ ReadDuringChange == [Default EXCEPT
                \o << <<"AppendMembership", 1, {2, 3}>> >> \o Copy(1, 2, 2) \o Copy(1, 3, 2)
                \o << <<"LeaveJointConfig", 1>> >> \o Copy(1, 3, 3),
     !.events = {<<"SendReadQueries", 2, 1>>}, !.links = {{1, 2}, {2, 3}}, !.heartbeats = TRUE]
+
+Acknowledge(nodes, index) == {<<"AcknowledgeWrite", n, index>> : n \in nodes}
+
+AcksLeaderCrash == [LeaderCrash EXCEPT !.events = @ \cup Acknowledge({1, 2}, 1)]
+
+(* Learner 4 stays in term 1 with entry 1, which node 3 copies only in term 3. *)
+AcksFigure8 == [Default EXCEPT
+    !.script = Elect(1, 3) \o << <<"Append", 1, 4, 1>>, <<"AcknowledgeWrite", 1, 1>> >> \o Ask(1, 2)
+               \o Elect(2, 3) \o Ask(2, 1) \o Elect(1, 3) \o Copy(1, 3, 1) \o << <<"OnNack", 2, 3>> >>,
+    !.events = {<<"Campaign", 2>>} \cup Acknowledge({3}, 1), !.links = {{2, 3}}]
+
+(* Both followers hold entry 2, and the leader does not know that yet. *)
+AcksRead == [Default EXCEPT
+    !.script = Settled \o << <<"OnPropose", 1, 1>>, <<"Append", 1, 2, 2>>, <<"Append", 1, 3, 2>>,
+                             <<"Heartbeat", 1, 2>>, <<"AcknowledgeWrite", 2, 2>>,
+                             <<"AcknowledgeWrite", 3, 2>> >>,
+    !.events = {<<"OnReadIndex", 1, 1>>, <<"StartRound", 1>>} \cup Acknowledge({1}, 2),
+    !.links = {{1, 2}}, !.prompt = {"HeartbeatReply"}, !.heartbeats = TRUE]
 =============================================================================
