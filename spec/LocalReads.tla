@@ -2,7 +2,8 @@
 (* Direct acknowledgements and local reads (engine-core: direct_acks.rs, local_reads/), on a log
    with Raft's rules: elections, overwritten entries, changes of one voter, and crashes that lose
    unsynced entries. An entry counts as chosen, in the sense of ReplicatedLog, once a node has
-   applied it. No client can learn of it earlier.
+   applied it. No client can learn of it earlier. LocalReadRules has the rules for the hold and for
+   the index of a local read.
 
    Elections and the copying of entries are single steps; Raft.tla has their messages. The sets
    `acks` and `positions` only grow, and a node may use any element at any later time, or never.
@@ -11,12 +12,9 @@
 
    Left out: snapshots, lost disks, joint consensus, drift of the monotonic clocks, the fallback to
    quorum reads, and the rules by which Multi-Paxos and QuePaxa change their members. *)
-EXTENDS Integers, Sequences, FiniteSets
+EXTENDS Integers, Sequences, FiniteSets, LocalReadRules
 
-CONSTANTS
-    Node, Read, Founders,
-    Hold,  \* H
-    Skew   \* The bound delta on the difference between two clocks.
+CONSTANTS Node, Read, Founders
 
 VARIABLES
     now,
@@ -28,7 +26,6 @@ VARIABLES
 
 vars == <<now, node, acks, positions, reads, chosen>>
 
-None == -1
 Take(log, count) == SubSeq(log, 1, count)
 IsPrefix(one, other) == Len(one) <= Len(other) /\ one = Take(other, Len(one))
 LastTerm(log) == IF log = <<>> THEN 0 ELSE log[Len(log)].term
@@ -38,7 +35,7 @@ Entry(term, voters) == [term |-> term, voters |-> voters, command |-> 0]
 Changes(log) == {i \in 1..Len(log) : log[i].voters # {}}
 MembersAfter(log) == CHOOSE i \in Changes(log) \cup {0} : \A j \in Changes(log) : j <= i
 Voters(log) == IF MembersAfter(log) = 0 THEN Founders ELSE log[MembersAfter(log)].voters
-IsQuorum(nodes, log) == 2 * Cardinality(nodes \cap Voters(log)) > Cardinality(Voters(log))
+ConfigOf(log) == Config(Voters(log), {})
 
 Commit(s) == Len(s.learnedAt)
 Committed(s) == Take(s.log, Commit(s))
@@ -56,7 +53,7 @@ Tick == now' = now + 1 /\ UNCHANGED <<node, acks, positions, reads, chosen>>
 (* The log. A vote is durable, together with the log before it. *)
 
 Elect(n, quorum, term) ==
-    /\ n \in quorum /\ IsQuorum(quorum, node[n].log)
+    /\ n \in quorum /\ IsElectionQuorum(quorum, ConfigOf(node[n].log))
     /\ \A p \in quorum :
         /\ node[p].term < term /\ node[p].log = node[p].disk
         /\ \/ LastTerm(node[n].log) > LastTerm(node[p].log)
@@ -88,7 +85,7 @@ Crash(n, ahead) ==
     \E s \in {node[n]} :
         /\ ahead \in 0..Skew /\ UNCHANGED acks
         /\ Update(n, [s EXCEPT !.log = s.disk, !.leads = FALSE, !.learnedAt = Take(@, s.applied),
-                               !.heldAt = None, !.ahead = ahead, !.trustedFrom = now + 2 * Skew,
+                               !.heldAt = None, !.ahead = ahead, !.trustedFrom = TrustedFrom(now),
                                !.boot = @ + 1])
 
 -----------------------------------------------------------------------------
@@ -99,24 +96,24 @@ Sync(n) ==
     \E s \in {node[n]} :
         /\ s.log # s.disk /\ Update(n, [s EXCEPT !.disk = s.log, !.heldAt = None])
         /\ acks' = IF LastTerm(s.log) = s.term
-                   THEN acks \cup {[from |-> n, term |-> LastTerm(s.log), last |-> Len(s.log), at |-> s.heldAt]}
+                   THEN acks \cup {[from |-> n, ballot |-> LastTerm(s.log), first |-> 1,
+                                    last |-> Len(s.log), at |-> s.heldAt]}
                    ELSE acks
 
-Covering(log, index) == {ack \in acks : ack.term = log[index].term /\ ack.last >= index}
-Senders(messages) == {m.from : m \in messages}
+Holders(log, index) == Acknowledgers(acks, log[index].term, index)
 
 (* commit_acknowledged: a member counts by its committed configuration, and stops before a change. *)
 CommitAcknowledged(n) ==
     \E s \in {node[n]} : \E next \in {Commit(s) + 1} :
         /\ ~s.leads /\ next <= Len(s.log) /\ next \notin Changes(s.log)
-        /\ IsQuorum(Senders(Covering(s.log, next)), Committed(s))
+        /\ IsWriteQuorum(Holders(s.log, next), ConfigOf(Committed(s)))
         /\ Update(n, CommitThrough(s, next)) /\ UNCHANGED acks
 
 (* The leader's own rule counts by its latest configuration. *)
 AdvanceCommit(n, index) ==
     \E s \in {node[n]} :
         /\ s.leads /\ index \in (Commit(s) + 1)..Len(s.log) /\ s.log[index].term = s.term
-        /\ IsQuorum(Senders(Covering(s.log, index)), s.log)
+        /\ IsWriteQuorum(Holders(s.log, index), ConfigOf(s.log))
         /\ Update(n, CommitThrough(s, index)) /\ UNCHANGED acks
 
 LearnCommit(n, source) ==
@@ -127,23 +124,21 @@ LearnCommit(n, source) ==
 OnReadIndex(r, n) ==
     \E s \in {node[n]} :
         /\ reads[r].floor = None /\ s.leads /\ HasCommitInTerm(s)
-        /\ IsQuorum({p \in Node : node[p].term = s.term}, s.log)
+        /\ IsWriteQuorum({p \in Node : node[p].term = s.term}, ConfigOf(s.log))
         /\ reads' = [reads EXCEPT ![r].floor = Len(chosen), ![r].index = Len(s.log)]
         /\ UNCHANGED <<now, node, acks, positions, chosen>>
 
 -----------------------------------------------------------------------------
 (* Local reads. *)
 
-(* hold.rs. An earlier configuration has decided the entries up to MembersAfter. *)
-IsReleased(s, index) ==
-    \/ now >= s.learnedAt[index] + Hold
-    \/ /\ Clock(s) # None /\ index > MembersAfter(Committed(s))
-       /\ IsQuorum(Senders({ack \in Covering(s.log, index) : ack.at # None /\ ack.at + Hold <= Clock(s)}),
-                   Committed(s))
+ViewOf(s) == [commit |-> Commit(s), config |-> ConfigOf(Committed(s)),
+              membersAfter |-> MembersAfter(Committed(s)), term |-> LastTerm(Committed(s))]
 
 Apply(n) ==
     \E s \in {node[n]} : \E next \in {s.applied + 1} :
-        /\ next <= Commit(s) /\ IsPrefix(Take(s.log, next), s.disk) /\ IsReleased(s, next)
+        /\ next <= Commit(s) /\ IsPrefix(Take(s.log, next), s.disk)
+        /\ IsReleased(ViewOf(s), [index |-> next, ballot |-> s.log[next].term, learnedAt |-> s.learnedAt[next]],
+                      now, Clock(s), acks)
         /\ node' = [node EXCEPT ![n].applied = next]
         /\ chosen' = IF next > Len(chosen) THEN Take(s.log, next) ELSE chosen
         /\ UNCHANGED <<now, acks, positions, reads>>
@@ -156,23 +151,14 @@ ReportPosition(n) ==
                {[from |-> n, at |-> Clock(s), last |-> Len(s.log), term |-> LastTerm(s.log)]}
         /\ UNCHANGED <<now, node, acks, reads, chosen>>
 
-ValidAfter(s) == Clock(s) - Hold + Skew
-
 PushLocalRead(r, n) ==
     /\ reads[r].floor = None /\ Clock(node[n]) # None
-    /\ reads' = [reads EXCEPT ![r].floor = Len(chosen), ![r].after = ValidAfter(node[n]), ![r].node = n]
+    /\ reads' = [reads EXCEPT ![r].floor = Len(chosen), ![r].after = ValidAfter(Clock(node[n])), ![r].node = n]
     /\ UNCHANGED <<now, node, acks, positions, chosen>>
 
-(* committed_at_most: a log that ends in an earlier term holds no committed entry above the commit. *)
-IsAtMost(s, position, index) ==
-    position.last <= index \/ (position.term < LastTerm(Committed(s)) /\ Commit(s) <= index)
-
-(* positions.rs. Reports from before a change count too, since the index is at least that of the change. *)
 ServeLocalRead(r, index) ==
     /\ reads[r].after # None /\ reads[r].index = None
-    /\ \E s \in {node[reads[r].node]} :
-        /\ index \in MembersAfter(Committed(s))..Commit(s)
-        /\ IsQuorum(Senders({p \in positions : p.at > reads[r].after /\ IsAtMost(s, p, index)}), Committed(s))
+    /\ \E view \in {ViewOf(node[reads[r].node])} : IsReadIndex(view, index, reads[r].after, positions)
     /\ reads' = [reads EXCEPT ![r].index = index]
     /\ UNCHANGED <<now, node, acks, positions, chosen>>
 

@@ -28,8 +28,8 @@ IsDue(n) == n \notin Slow /\ node[n].log # node[n].disk
 Runs == Term > 0 /\ \A n \in Node : ~IsDue(n)
 
 (* Each voter sends one position, and only after the read's threshold.                           *)
-After == ValidAfter([ahead |-> Arrival - now, trustedFrom |-> 0])
-MayReport(n) == n \in Reporting /\ Clock(node[n]) > After /\ n \notin Senders(positions)
+After == ValidAfter(Arrival)
+MayReport(n) == n \in Reporting /\ Clock(node[n]) > After /\ \A p \in positions : p.from # n
 
 (* The cluster grows only while a read waits.                                                    *)
 MayGrow == Plan # "growth" \/ \E r \in Read : reads[r].floor # None
