@@ -4,25 +4,36 @@ use std::any::Any;
 use std::collections::BTreeMap;
 
 use consensus_api::{
-    EngineConfig, HardState, LogIndex, LogTime, Payload, Protocol, ProtocolInput, ProtocolOutput, Recovered, Write,
-    codec,
+    EngineConfig, HardState, LogIndex, LogTime, Payload, Protocol, ProtocolInput, ProtocolOutput, QuorumView,
+    Recovered, Write, codec,
 };
+use engine_core::direct_acks;
+use engine_core::local_reads::{LOCAL_READS_CLOCK_SKEW_MS, LOCAL_READS_HOLD_MS};
 use engine_multipaxos::MultiPaxosProtocol;
 use engine_multipaxos::options::RECONFIGURATION_WINDOW;
 use engine_quepaxa::register::StoredRegister;
 use serde::Serialize;
 use serde_json::{Value, json};
 use simulator::Case;
+use simulator::protocol::Family;
 use simulator::schedule::Knobs;
 
-pub(crate) fn start(case: &Case, knobs: &Knobs) -> Value {
+pub(crate) fn start(case: &Case, knobs: &Knobs, family: Family) -> Value {
+    let nodes = knobs.nodes + knobs.spare_nodes;
+    let has_direct_acks = |node: &u64| {
+        direct_acks::enabled_by(&knobs.options).is_some() && knobs.without_direct_acks.is_none_or(|it| it.0 != *node)
+    };
     json!({
         "kind": "Start",
+        "family": format!("{family:?}"),
         "profile": case.profile.to_string(),
-        "nodes": knobs.nodes + knobs.spare_nodes,
+        "nodes": nodes,
         "founders": knobs.nodes,
         "write_quorum": knobs.write_quorum.fixed_size(),
         "window": knobs.options.number(&RECONFIGURATION_WINDOW),
+        "direct_acks": (1..=nodes).filter(has_direct_acks).collect::<Vec<_>>(),
+        "hold_ms": knobs.options.number(&LOCAL_READS_HOLD_MS),
+        "skew_ms": knobs.options.number(&LOCAL_READS_CLOCK_SKEW_MS),
         "options": format!("{:?}", knobs.options),
     })
 }
@@ -75,7 +86,10 @@ pub(crate) fn append(payload: &Payload, log_time: LogTime, is_accepted: bool) ->
     json!({ "kind": "Append", "payload": payload, "log_time": log_time, "accepted": is_accepted })
 }
 
-pub(crate) fn output<M: Serialize>(output: &ProtocolOutput<M>) -> Value {
+pub(crate) fn output<M: Serialize>(output: &ProtocolOutput<M>, view: Option<QuorumView<'_>>) -> Value {
+    let view = view.map(|QuorumView { members, members_after, .. }| {
+        json!({ "voters": members.voters, "outgoing": members.outgoing, "members_after": members_after })
+    });
     let messages = output.messages.iter().map(|it| json!({ "to": it.to, "after": it.after.0, "message": it.message }));
     let reads = output.read_states.iter().map(|it| json!({ "context": it.context, "index": it.index }));
     json!({
@@ -84,6 +98,7 @@ pub(crate) fn output<M: Serialize>(output: &ProtocolOutput<M>) -> Value {
         "messages": messages.collect::<Vec<_>>(),
         "commit": output.commit_index,
         "reads": reads.collect::<Vec<_>>(),
+        "view": view,
     })
 }
 

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use clap::ValueEnum;
-use consensus_api::OptionValue;
+use consensus_api::{OptionValue, ReadMode};
+use engine_core::local_reads::LOCAL_READS_INTERVAL_MS;
 use engine_multipaxos::options::{IMMEDIATE_CHANGES, RECONFIGURATION_WINDOW};
 use simulator::faults::plan::{Fault, FaultPlan};
 use simulator::schedule::Knobs;
@@ -17,6 +18,9 @@ const CLIENTS_MAX: u64 = 3;
 const BURST_COMMANDS_MAX: u32 = 10;
 const SNAPSHOT_ENTRIES_MAX: u64 = 20;
 const WINDOW_SLOTS_MAX: u64 = 16;
+/// Each report of a position is a tick of the protocol, and so a line.
+const POSITION_INTERVAL_MS: u64 = 20;
+const LOCAL_READS_PERCENT: u64 = 60;
 /// QuePaxa omits a command of more than 1 KiB from later messages. The simulator's own values are smaller.
 const LARGE_VALUE_BYTES_MAX: u64 = 3000;
 
@@ -60,9 +64,19 @@ fn lighten(knobs: &mut Knobs, plan: &mut FaultPlan) {
     }
     let window = knobs.options.number(&RECONFIGURATION_WINDOW).min(WINDOW_SLOTS_MAX);
     knobs.options.set(&RECONFIGURATION_WINDOW, OptionValue::Number(window));
+    if knobs.workload.reads.contains(&ReadMode::Local) {
+        favour_local_reads(knobs);
+    }
     for planned in &mut plan.faults {
         if let Fault::Burst(_, burst) = &mut planned.fault {
             burst.commands = burst.commands.min(BURST_COMMANDS_MAX);
         }
     }
+}
+
+/// The clients take the read modes in turn, so a few clients would otherwise often have no local read.
+fn favour_local_reads(knobs: &mut Knobs) {
+    knobs.workload.reads.splice(0..0, [ReadMode::Local; 2]);
+    knobs.workload.reads_percent = LOCAL_READS_PERCENT;
+    knobs.options.set(&LOCAL_READS_INTERVAL_MS, OptionValue::Number(POSITION_INTERVAL_MS));
 }

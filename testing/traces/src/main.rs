@@ -6,8 +6,11 @@
 //!            the run's                 wraps the     one call
 //!            parameters                protocol      as JSON
 //! ```
+//!
+//! With `--with`, `engine.rs` also prints the events of that option, which happen outside the protocol.
 
 mod contention;
+mod engine;
 mod line;
 mod load;
 mod traced;
@@ -16,17 +19,16 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, ValueEnum};
-use engine_core::{ProtocolEngine, Varied};
 use engine_multipaxos::MultiPaxosProtocol;
 use engine_quepaxa::QuePaxaProtocol;
 use engine_raft::RaftProtocol;
 use simulator::diagram::{Page, PageError};
 use simulator::protocol::DescribedProtocol;
-use simulator::schedule::run_plan;
+use simulator::schedule::{Regional, run_plan};
 use simulator::{Case, Profile};
 
+use engine::TracedEngine;
 use load::Load;
-use traced::Traced;
 
 /// The simulator cannot end a run while it starts the nodes, which takes two lines for each node.
 const LINES_MIN: u64 = 50;
@@ -43,6 +45,9 @@ struct Arguments {
     /// The profile, which selects the faults and the workload [default: depends on the seed]
     #[arg(long)]
     profile: Option<Profile>,
+    /// Switch an option for clusters across regions on
+    #[arg(long)]
+    with: Option<Regional>,
     /// The clients' load
     #[arg(long, default_value = "light")]
     load: Load,
@@ -75,17 +80,15 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-type TracedEngine<P> = ProtocolEngine<Varied<Traced<P>>>;
-
 fn run<P: DescribedProtocol>(arguments: &Arguments) -> Result<(), PageError> {
     let bare = Case::of_seed(arguments.seed);
-    let case = Case { profile: arguments.profile.unwrap_or(bare.profile), ..bare };
+    let case = Case { profile: arguments.profile.unwrap_or(bare.profile), with: arguments.with, ..bare };
     let (knobs, plan) = arguments.load.draw::<TracedEngine<P>>(&case);
     traced::configure(arguments.lines, arguments.page.is_none());
     if let Some(path) = &arguments.page {
         return Page::of_plan(case, knobs, plan).engine::<TracedEngine<P>>()?.write(path);
     }
-    println!("{}", line::start(&case, &knobs));
+    println!("{}", line::start(&case, &knobs, P::FAMILY));
     let failure = run_plan::<TracedEngine<P>>(&case, &knobs, &plan).err().map(|failure| failure.what);
     // The simulator misses the faults and the load that `Load` has removed.
     let is_expected = |what: &str| what.contains(traced::LAST_LINE) || what.starts_with("vacuous:");

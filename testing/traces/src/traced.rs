@@ -5,7 +5,8 @@ use std::marker::PhantomData;
 use std::panic::resume_unwind;
 
 use consensus_api::{
-    EngineConfig, EngineName, LogTime, MonoTime, Payload, Protocol, ProtocolInput, ProtocolOutput, Recovered, Rejection,
+    EngineConfig, EngineName, LogTime, MonoTime, NodeId, Payload, Protocol, ProtocolInput, ProtocolOutput, Recovered,
+    Rejection,
 };
 use engine_core::Variation;
 use serde_json::Value;
@@ -67,7 +68,7 @@ impl<P: Protocol> Variation for Traced<P> {
         let output = base.take_output();
         let is_commit_new = self.commit.replace(output.commit_index.0) != Some(output.commit_index.0);
         if is_commit_new || output.write.is_some() || !output.messages.is_empty() || !output.read_states.is_empty() {
-            self.print_with_state(base, line::output(&output));
+            self.print_with_state(base, line::output(&output, base.quorum_view()));
         }
         output
     }
@@ -80,7 +81,7 @@ impl<P: Protocol> Traced<P> {
     }
 }
 
-fn print(config: &EngineConfig, mut line: Value) {
+fn print(config: &EngineConfig, line: Value) {
     let number = LINES.get() + 1;
     if number > LINES_MAX.get() {
         // The simulator takes this for a failed assertion, and ends the run. A diagram needs a second run.
@@ -88,8 +89,19 @@ fn print(config: &EngineConfig, mut line: Value) {
         resume_unwind(Box::new(LAST_LINE));
     }
     LINES.set(number);
+    print_with_number(config.node, line);
+}
+
+/// Prints a line of [`engine`](crate::engine). It has the number of the protocol's last line, so the options' many
+/// messages do not shorten a run.
+pub(crate) fn print_engine_line(node: NodeId, mut line: Value) {
+    line["outside_protocol"] = true.into();
+    print_with_number(node, line);
+}
+
+fn print_with_number(node: NodeId, mut line: Value) {
     if IS_PRINTED.get() {
-        (line["line"], line["node"]) = (number.into(), config.node.0.into());
+        (line["line"], line["node"]) = (LINES.get().into(), node.0.into());
         println!("{line}");
     }
 }

@@ -28,3 +28,13 @@ fn the_page_ends_at_the_last_line() {
     assert!(traces(&format!("--engine raft --seed 3 --lines 200 --page {page}")).is_empty());
     assert!(std::fs::read_to_string(page).expect("a page").contains("the trace ends here"));
 }
+
+#[test]
+fn only_a_run_with_an_option_has_lines_outside_the_protocol() {
+    let has_kind = |flags: &str, kind: &str| {
+        traces(&format!("--engine raft --seed 3 --lines 600{flags}")).iter().any(|line| line["kind"] == kind)
+    };
+    assert!(!has_kind("", "Effects"));
+    assert!(has_kind(" --with direct-acks", "Acknowledgement"));
+    assert!(has_kind(" --with local-reads", "Position"));
+}
