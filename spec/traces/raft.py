@@ -190,7 +190,8 @@ class RaftTranslator(Translator):
             case "HeartbeatReply":
                 return m["term"] != term or not after.leads
             case "ReadReport":
-                return m["id"] != self.process.query
+                # Rounds overlap, so a report of an earlier round may still serve a batch.
+                return not any(m["id"] in rounds for rounds in self.process.quorum_reads.values())
         return False
 
     def replies_to(self, m):
