@@ -15,13 +15,16 @@ Message(m) ==
       [] OTHER -> m
 
 (* ---- Steps that the engine's state does not fully determine --------------------------------- *)
+IsChosen(n, slot) ==
+    Require(node'[n].committed[slot] = chosen'[slot], "two values are chosen in a slot", slot)
+
 \* The engine has committed the next slot, which it holds under `ballot`. Some rule must allow that.
 Commit(n, ballot, learned) ==
     LET slot == ChosenThrough(node[n]) + 1 IN
     /\ \/ AdvanceChosen(n) \/ FollowLeaderCommit(n) \/ \E m \in learned : OnLearned(n, m)
        \/ ChooseKnownToAcceptors(n) \/ ChooseAcceptedByQuorum(n)
     /\ BallotAt(node'[n].log, slot) = ballot
-    /\ Require(node'[n].committed[slot] = chosen'[slot], "two values are chosen in a slot", slot)
+    /\ IsChosen(n, slot)
 
 \* The engine shows only the inherited values. Each stands for its entry of the highest ballot.
 Inherited(n, first, values) ==
@@ -55,6 +58,12 @@ State(s) ==
      leading |-> IF s.role # "leader" THEN <<>>
                  ELSE <<s.prepared, InheritedThrough(s), NextSlot(s), s.round>>]
 
+\* `view_of_log`. In the window of a change, the voters are known from the change's entry on.
+View(s) ==
+    [voters |-> CurrentConfig(s).voters, outgoing |-> {},
+     membersAfter |-> IF CurrentConfig(s) = s.latest THEN Max({0, s.effectiveFrom - 1})
+                      ELSE s.effectiveFrom - Window]
+
 \* What the actions since the node's last output have written.
 Written(n) ==
     LET before == IF writeIds[n] = <<>> THEN disk[n] ELSE writes[n][Len(writeIds[n])].image
@@ -62,8 +71,12 @@ Written(n) ==
         writtenEntries |-> node[n].log \ before.log]
 
 \* The specification must have sent m, or hold it for a write that the engine waits for too.
+\* The protocol reports a read index before it is raised; TraceRegions checks the raised index.
 IsSent(n, m, after, ids) ==
     IF m \in net THEN TRUE
+    ELSE IF m.type = "ReadState"
+    THEN Require(\E x \in net : x.type = m.type /\ x.read = m.read /\ x.index = m.index,
+                 "the specification has not sent this message", m)
     ELSE LET holders == {ids[i] : i \in {j \in DOMAIN ids : m \in writes[n][j].held}}
          IN /\ Require(holders # {}, "the specification has not sent this message", m)
             /\ Require(\E id \in holders : id <= after, "a message does not wait for its write", m)
@@ -78,7 +91,7 @@ Compare(n, step) ==
     IN /\ Agree(State(node[n]), step.state)
        /\ Agree(Written(n), [writtenBallot |-> write.ballot, writtenEntries |-> write.entries])
        /\ {} = {sent \in step.sent : ~IsSent(n, Message(sent[2]), sent[1], ids)}
-       /\ {} = {m \in reads : ~Require(m.index >= readFloor[m.read], "a read is stale", m)}
+       /\ {} = {m \in reads : ~Require(m.raised >= readFloor[m.read], "a read is stale", m)}
        /\ writeIds' = [writeIds EXCEPT ![n] = ids] /\ net' = {}
        /\ UNCHANGED <<node, disk, writes, proposed, chosen, readFloor, readResult>>
 
@@ -88,6 +101,9 @@ Act(a, n, step) ==
       [] a = "OnHeartbeatReply" -> OnHeartbeatReply(n, step.m)
       [] a = "SendHeartbeat" -> SendHeartbeat(n, step.round, step.last)
       [] a = "Commit" -> Commit(n, step.ballot, step.learned)
+      [] a = "AcknowledgeWrite" -> AcknowledgeWrite(n, step.runs)
+      [] a = "OnStored" -> OnStored(n, step.acks) /\ IsChosen(n, step.slot)
+      [] a = "CompareView" -> Agree(View(node[n]), step.view) /\ UNCHANGED vars
       [] a = "OnAccept" -> OnAccept(n, step.m)
       [] a = "OnAccepted" -> OnAccepted(n, step.m)
       [] a = "Replicate" -> Replicate(n, step.slots)

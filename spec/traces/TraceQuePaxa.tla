@@ -135,6 +135,9 @@ HasSameState(n) ==
     /\ Require(Current.state.known >= Me.epoch.number, "the ballot is too low", Me.epoch)
     /\ Require(Current.state.leads => Me.leads, "the node does not lead", Me.epoch)
 
+View == [voters |-> Me.epoch.voters, outgoing |-> {},
+         membersAfter |-> Max({0} \cup {slot \in 1..Len(Me.log) : Me.log[slot].voters # {}})]
+
 HasSameMessages(n) ==
     /\ Require(Current.messages \subseteq network, "the specification has not sent",
                Current.messages \ network)
@@ -170,6 +173,8 @@ Output(n) ==
 TakeWithoutResponse(action, n) ==
     CASE action = "OnPersisted" -> OnPersisted(n)
       [] action = "OnLeaderRun" -> OnLeaderRun(n, Current.message)
+      [] action = "OnStored" -> OnStored(n, Current.acks)
+      [] action = "CompareView" -> Agree(View, Current.view) /\ UNCHANGED vars
       [] action = "OnDecided" -> OnDecided(n, Current.message)
       [] action = "OnLearned" -> OnLearned(n, Current.message)
       [] action = "JoinSlot" -> Join(n)
@@ -192,6 +197,7 @@ Take(action, n) ==
       [] action = "OnOwnRequest" -> OnOwnRequest(n) /\ AwaitWrite(n)
       [] action = "OnRecordRun" -> OnRecordRun(n, Current.message) /\ AwaitWrite(n)
       [] action = "ProposeRun" -> Propose(n) /\ AwaitWrite(n)
+      [] action = "AcknowledgeWrite" -> AcknowledgeWrite(n, Current.runs) /\ AwaitWrite(n)
       [] action = "Restart" -> Recover(n)
       [] OTHER -> TakeWithoutResponse(action, n) /\ UNCHANGED <<issued, waiting>>
 

@@ -37,7 +37,13 @@ TakeReadyIn(n, rounds, index) ==
         /\ Require(ready # {}, "no quorum has reported at most this read index", index)
         /\ TakeReady(n, Lowest({q.id : q \in ready}), index)
 
-HasReadIndex(r, index) == Agree([readIndex |-> reads'[r].index], [readIndex |-> index])
+(* The protocol reports the read index before it is raised. TraceRegions checks the raised index. *)
+HasReadIndex(index, e) == Agree([readIndex |-> index], [readIndex |-> e.index])
+
+CompareView(s, view) ==
+    \E config \in {ConfigOf(Committed(s))} :
+        Agree([voters |-> config.voters, outgoing |-> config.outgoing,
+               membersAfter |-> ConfigIndex(Committed(s))], view)
 
 (* The engine does not see a transfer, so its snapshot is built from the chosen entries. *)
 InstallChosen(n, last) ==
@@ -52,9 +58,14 @@ Act(action, n, e) ==
       [] action = "OnHeartbeatReply" -> OnHeartbeatReply(e.message)
       [] action = "StartRound" -> StartRound(n)
       [] action = "OnPropose" -> OnPropose(n, e.command)
+      [] action = "AcknowledgeWrite" -> AcknowledgeWrite(n, e.runs)
+      [] action = "OnStored" -> OnStored(n, e.last, e.acks)
+      [] action = "CompareView" -> CompareView(node[n], e.view) /\ Stutter
       [] action = "OnReadIndex" -> OnReadIndex(n, e.read)
-      [] action = "TakeConfirmed" -> TakeConfirmed(n, e.read) /\ HasReadIndex(e.read, e.index)
-      [] action = "OnLeaseRead" -> OnLeaseRead(n, e.read) /\ HasReadIndex(e.read, e.index)
+      [] action = "TakeConfirmed" ->
+            /\ TakeConfirmed(n, e.read)
+            /\ \A read \in {q \in node[n].lead.reads : q.id = e.read} : HasReadIndex(read.index, e)
+      [] action = "OnLeaseRead" -> OnLeaseRead(n, e.read) /\ HasReadIndex(node[n].commit, e)
       [] action = "SendReadQueries" -> SendReadQueries(n, e.read)
       [] action = "OnReadQuery" -> OnReadQuery(e.message)
       [] action = "OnReadReport" ->

@@ -12,6 +12,8 @@ from collections import Counter
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from direct_acks import protocol_lines
+from regions import Regions
 from translator import NoAction, tla
 
 HERE = Path(__file__).resolve().parent
@@ -20,6 +22,8 @@ from check import CHECKER, WARNING, TlaChecker
 
 # Seeds take these profiles in turn.
 PROFILES = ["members", "swarm", "partition", "quorum", "disk", "members", "lease", "swarm", "stall", "clock"]
+# Seeds also take these options in turn. Seven is prime to the periods of the profiles and of the loads.
+OPTIONS = ["none", "direct-acks", "local-reads", "none", "direct-acks", "local-reads", "none"]
 # The program `traces` refuses a shorter run; see LINES_MIN there.
 LINES_MIN = 50
 # A trace is one long path. TLC has checked it before its optimising compiler would pay off.
@@ -42,15 +46,17 @@ class Run:
     profile: str
     lines: int
     load: str = "light"
+    option: str = "none"
     mutant: str | None = None
 
     def __str__(self):
-        return f"{self.engine}, seed {self.seed} ({self.profile})"
+        return f"{self.engine}, seed {self.seed} ({self.profile}{'' if self.option == 'none' else ', ' + self.option})"
 
     def execute(self, *more):
         """Returns the lines of the trace, as text."""
         arguments = [f"--{name}={getattr(self, name)}" for name in ("engine", "seed", "profile", "load")]
         arguments.append(f"--lines={max(self.lines, LINES_MIN)}")
+        arguments += [] if self.option == "none" else [f"--with={self.option}"]
         environment = {**os.environ, "MUTANT": self.mutant or ""}
         process = subprocess.run([self.program, *arguments, *more], env=environment, capture_output=True, text=True)
         if process.returncode:
@@ -79,19 +85,32 @@ def validate(run, keep=None, edit=lambda lines: None):
     """Returns the outcome of a run, after `edit` has changed its lines. The checker's files stay in `keep`, if given."""
     start, *lines, end = map(json.loads, run.execute().splitlines())
     edit(lines)
-    translator = translator_of(run.engine)(start)
+    of_protocol = protocol_lines(lines)
+    outcome = Outcome(run, len(of_protocol), end["failure"], Counter(), Counter())
+    for translator, its_lines in (translator_of(run.engine)(start), of_protocol), (Regions(start), lines):
+        rejection = try_translator(translator, its_lines, keep)
+        outcome.actions.update(step["action"] for _, step in translator.steps)
+        outcome.skipped.update(translator.skipped)
+        if rejection:
+            outcome.rejected, outcome.reasons = rejection
+            break
+    return outcome
+
+
+def try_translator(translator, lines, keep):
+    """Returns the line that is rejected and the reasons, or None."""
     untranslated = None
     try:
         translator.translate(lines)
     except NoAction as error:
         untranslated = translator.line, [f"no action describes this: {error}"]
+    if not translator.steps:
+        return untranslated
     with tempfile.TemporaryDirectory(prefix="trace-") as name:
         output = check(translator, Path(name))
         if keep:
-            shutil.copytree(name, keep, dirs_exist_ok=True)
-    actions = Counter(step["action"] for _, step in translator.steps)
-    rejection = find_rejection(output, translator.steps) or untranslated or ()
-    return Outcome(run, len(lines), end["failure"], actions, translator.skipped, *rejection)
+            shutil.copytree(name, keep / translator.MODULE, dirs_exist_ok=True)
+    return find_rejection(output, translator.steps) or untranslated
 
 
 def check(translator, directory):

@@ -2,6 +2,7 @@
 
 ENGINE.toml names the mutants of testing/mutants/catalogue that need not be rejected, each with a reason: in `[not_safety]`
 those that break no safety rule of the protocol, and in `[missed]` the others. Every other mutant must be rejected.
+regions.toml has a further `[not_safety]` for all engines, and in `[option]` the mutants that run with an option.
 """
 
 import json
@@ -32,12 +33,14 @@ class Search:
     # How `make mutants` finds the mutant, according to the catalogue.
     found_by: str
     why_missed: str | None
+    option: str
     rejection: Outcome | None = None
     # The seed and the line at which the simulator's own checks have first ended a run.
     failure: tuple | None = None
 
     def run(self, runs):
         for run in runs[: MISSED_SEEDS_MAX if self.why_missed else None]:
+            run = replace(run, option=self.option)
             try:
                 outcome = self.try_run(run)
             except CheckerError as error:
@@ -59,9 +62,11 @@ class Search:
         first = next((number for number, (line, correct) in pairs if line != correct), None)
         if first is None:
             return None
+        # The lines outside the protocol share their numbers, and the end has no number.
+        number_at = lambda place: json.loads(lines[min(place, len(lines) - 2)]).get("line", 0)
         if json.loads(lines[-1])["failure"] and not self.failure:
-            self.failure = run.seed, len(lines) - 2
-        return validate(replace(mutated, lines=min(run.lines, first + LINES_AFTER_DIFFERENCE)))
+            self.failure = run.seed, number_at(len(lines))
+        return validate(replace(mutated, lines=min(run.lines, number_at(first) + LINES_AFTER_DIFFERENCE)))
 
     def row(self):
         place = "seed {}, line {}".format
@@ -82,8 +87,9 @@ def searches_of(engine):
     listed = tomllib.loads((HERE / f"{engine}.toml").read_text())
     if unknown := (listed["not_safety"].keys() | listed["missed"].keys()) - set(names):
         sys.exit(f"{engine}.toml: the catalogue has no mutant {', '.join(sorted(unknown))} for this engine; remove it")
-    safety = [name for name in names if name not in listed["not_safety"]]
-    return [Search(engine, name, names[name], listed["missed"].get(name)) for name in safety]
+    regions = tomllib.loads((HERE / "regions.toml").read_text())
+    safety = [name for name in names if name not in listed["not_safety"] | regions["not_safety"]]
+    return [Search(engine, it, names[it], listed["missed"].get(it), regions["option"].get(it, "none")) for it in safety]
 
 
 def check(runs, options):

@@ -6,9 +6,9 @@ state has changed: commits, a new role, proposals and reads. The checker decides
 """
 
 from collections import defaultdict, deque
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
-from paxos_format import Format, State, ballot, ranges
+from paxos_format import Format, State, acknowledgement, ballot, ranges
 from translator import NoAction, Record, Translator, snake_case, variant
 
 
@@ -53,7 +53,7 @@ class MultiPaxos(Translator):
         "LearnReport": "flow control",
         "empty message": "it has no entry, slot or read, so it is only flow control",
         "ignored message": "it is outdated, or the node declines it; any message may be lost",
-        "ignored input": "a read at a node that does not lead, or a base that the log has already passed",
+        "ignored input": "a read at a node that does not lead, a run at a candidate, or a base that the log has passed",
         "rejected append": "it changes nothing",
         "call without an output": "the node crashes or the trace ends first, so the call has no effect",
     }
@@ -75,6 +75,7 @@ class MultiPaxos(Translator):
             "InitialVoters": set(range(1, self.start["founders"] + 1)),
             "Window": self.start["window"],
             "WriteQuorum": self.start["write_quorum"] or 0,
+            "DirectAcks": set(self.start["direct_acks"]),
             "Command": set(self.format.commands.values()),
             "Read": {step["read"] for _, step in self.steps if step["action"] == "BeginRead"},
         }
@@ -151,7 +152,10 @@ class MultiPaxos(Translator):
             node.state = self.after
         node.calls = []
         self.finish_reads(output)
+        if output["acks"]:
+            self.step("AcknowledgeWrite", runs={acknowledgement(ack) for ack, _ in output["acks"]})
         self.compare(output, written, outgoing)
+        self.compare_view(output)
 
     def decode(self, sender, receiver, message):
         messages = self.format.messages(sender, receiver, message)
@@ -206,6 +210,17 @@ class MultiPaxos(Translator):
             self.node.queue.append(self.format.value(line))
         else:
             self.skip("rejected append")
+
+    def on_stored(self, line):
+        """The node may also commit later slots in this call, by another rule."""
+        acks = set(map(acknowledgement, line["received"]))
+        last = min(line["run"]["last"], self.after.commit)
+        if last <= self.before.commit:
+            return self.skip("ignored input")
+        for slot in range(self.before.commit + 1, last + 1):
+            self.apply_reports(below=slot)
+            self.step("OnStored", slot=slot, acks=acks)
+        self.before = replace(self.before, commit=last)
 
     def on_persisted(self, line):
         self.step("OnPersisted", write=line["write"])
@@ -370,6 +385,7 @@ class MultiPaxos(Translator):
         after, write, node = self.after, output["write"], self.node
         state = after.compared(output)
         sent = {(it["after"], m) for it, messages in zip(output["messages"], outgoing) for m in messages}
+        sent |= {(write_id, acknowledgement(ack)) for ack, write_id in output["acks"]}
         for _, read in self.completed[output["line"]]:
             if read not in node.resolved:
                 sent.add((0, Record(type="ReadState", read=read, index=self.read_indexes[read])))

@@ -17,6 +17,10 @@ def ballot(value):
     return 10 * value["round"] + value["node"]
 
 
+def acknowledgement(ack, **more):
+    return ack.message(ballot({"round": ack.round, "node": ack.leader}), **more)
+
+
 def ranges(values):
     return frozenset(Record(first=it["first"], last=it["last"], ballot=ballot(it["ballot"])) for it in values)
 

@@ -55,6 +55,7 @@ class QuePaxa(Translator):
         "Lacks": "the receiver has ignored a message, as if it were lost",
         "LearnRequest": "a node may send a page at any time",
         "refusal in RunRecorded": "it only starts the slow path, which a node may start at any time",
+        "ignored Stored": "a node need not count",
         "input before a crash": "without an output it has no effect",
     }
 
@@ -79,7 +80,8 @@ class QuePaxa(Translator):
         nodes = set(range(1, self.start["nodes"] + 1))
         # Only Next uses Command and Draws.
         return {"Node": nodes, "SlowDisks": nodes, "InitialVoters": self.epochs[0].voters, "Command": set(),
-                "Draws": set(), "Read": set(range(1, self.read_count + 1)), "LeaderPriority": self.terms.leader_priority}
+                "Draws": set(), "Read": set(range(1, self.read_count + 1)), "LeaderPriority": self.terms.leader_priority,
+                "DirectAcks": set(self.start["direct_acks"])}
 
     def append_command(self, command):
         """All commands come first, because an old step may turn out to have proposed the command."""
@@ -144,10 +146,13 @@ class QuePaxa(Translator):
         slots.finish_slots(lambda epoch, slot: True)
         slots.propose_through(output["state"]["last"])
         self.run_reads(output)
+        if output["acks"]:
+            self.step("AcknowledgeWrite", runs={ack.message(ack.round) for ack, _ in output["acks"]})
         if output["write"]:
             self.step("OnPersisted")
             node.writes.append((node.store, self.steps[-1]))
         self.compare(output, changed, registers, has_steps=len(self.steps) > first_step)
+        self.compare_view(output)
 
     def extend_epochs(self, commit):
         for slot in range(len(self.epochs), commit + 1):
@@ -164,6 +169,10 @@ class QuePaxa(Translator):
             case "EntriesRead":
                 # The recorder may have deferred any earlier request.
                 self.slots.respond({m for (kind, _), it in self.node.delivered.items() if kind == "Record" for m in it})
+            case "Stored" if line["state"]["commit"] > self.node.commit:
+                self.slots.advance(line["run"]["last"], {ack.message(ack.round) for ack in line["received"]})
+            case "Stored":
+                self.skip("ignored Stored")
             case "Persisted":
                 self.node.persisted = max(self.node.persisted, line["write"])
             case "ReadIndex":
@@ -255,6 +264,7 @@ class QuePaxa(Translator):
         if unwritten := {slot for slot in self.slots.learned if slot > node.base} - node.store.entries.keys():
             raise NoAction(f"slot {min(unwritten)} is committed without an entry")
         messages, responses = self.slots.reports | self.slots.proposed, set()
+        responses |= {Record(message=ack.message(ack.round), write=after) for ack, after in output["acks"]}
         for outgoing in output["messages"]:
             kind, body = variant(outgoing["message"]["body"])
             messages.update(self.reports_of(n, outgoing["to"], body) if kind == "ReadReport" else ())

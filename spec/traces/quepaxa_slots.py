@@ -6,7 +6,7 @@ node's inputs until the next output, and takes only the actions whose effects th
     a response                                  OnRecord or OnRecordRun, at the input that has caused it
     a proposal in a register that no peer sent  ProposeRun, or OnRecord of the node's own request
     a request of a new step                     JoinSlot, or else FinishStep or OnResponse with the delivered responses
-    a decision, or a higher commit index        FinishStep, DecideOpenSlots, OnLeaderRun, OnDecided or OnLearned
+    a decision, or a higher commit index        FinishStep, DecideOpenSlots, OnStored, OnLeaderRun, OnDecided or OnLearned
 """
 
 from collections import namedtuple
@@ -164,8 +164,8 @@ class Slots:
 
     # The learner
 
-    def advance(self, commit):
-        """Extends the prefix slot by slot, each time from a source that has the slot."""
+    def advance(self, commit, acks=None):
+        """Extends the prefix slot by slot, by counting `acks`, or else each time from a source that has the slot."""
         node = self.node
         if commit <= node.commit:
             return
@@ -181,7 +181,9 @@ class Slots:
             decisions = [m for m in node.delivered["Decided", slot] if m.epoch == self.epoch]
             sources = [*runs, *decisions, *node.delivered["Learned", slot]]
             if (self.epoch, slot) not in node.decided:
-                if sources:
+                if acks is not None:
+                    self.step("OnStored", acks=acks)
+                elif sources:
                     self.step(f"On{sources[0].type}", message=sources[0])
                 else:
                     self.decide(slot, announced=set())

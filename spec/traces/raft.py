@@ -6,10 +6,10 @@ the translator looks ahead to that output.
 
 from dataclasses import dataclass, field
 
-from raft_values import Disk, State, Values, ballot, fits, kind_of, log_id, range_of
+from raft_values import Disk, State, Values, acknowledgement, ballot, fits, kind_of, log_id, range_of
 from translator import NoAction, Record, Translator, snake_case, variant
 
-NO_OUTPUT = {"messages": [], "reads": []}
+NO_OUTPUT = {"messages": [], "reads": [], "acks": []}
 
 
 @dataclass
@@ -21,7 +21,7 @@ class Process:
     disks: dict = field(default_factory=lambda: {0: Disk()})
     # The length of the specification's `tables`.
     applied: int = 0
-    # The next output, and those of its Append and Fetched messages for which no action was taken yet.
+    # The next output, and those of its entries and acknowledgements for which no action was taken yet.
     output: dict | None = None
     unsent: list = field(default_factory=list)
     # At a candidate, the votes that it has received. Otherwise None.
@@ -53,6 +53,7 @@ class RaftTranslator(Translator):
         "rejected proposal": "the engine has appended nothing",
         "rejected read": "the node does not lead, and ignores the read",
         "ignored message": "the engine may ignore any message, as if the network had lost it",
+        "ignored Stored": "a follower need not count",
         "PreVote": "it changes nothing, and any node may campaign at any time",
         "PreVoteReply": "it promises nothing; a higher term in it leads to OnNack",
         "TimeoutNow": "any node may campaign at any time; a higher term in it leads to OnNack",
@@ -77,6 +78,7 @@ class RaftTranslator(Translator):
             "Node": set(self.processes),
             "Founders": set(range(1, self.start["founders"] + 1)),
             "WriteQuorum": self.start["write_quorum"] or 0,
+            "DirectAcks": set(self.start["direct_acks"]),
             "Command": set(self.values.commands.values()),
             "Read": set(range(1, self.values.reads + 1)),
         }
@@ -100,6 +102,7 @@ class RaftTranslator(Translator):
         if process.output is not output:
             sent = (self.message(line["node"], it["to"], it["message"]) for it in output["messages"])
             process.output, process.unsent = output, [m for m in sent if m and m["type"] in ("Append", "Fetched")]
+            process.unsent += [acknowledgement(ack) for ack, _ in output["acks"]]
         # A message that fits the state only before this line was created in an earlier step.
         self.send([m for m in process.unsent if fits(m, self.before) and not fits(m, self.after)])
         # A leader checks its quorum before it handles an input.
@@ -218,6 +221,12 @@ class RaftTranslator(Translator):
         else:
             self.step("OnPropose", command=self.values.command(line["payload"]))
 
+    def on_stored(self, line):
+        if self.after.commit == self.before.commit:
+            return self.skip("ignored Stored")
+        self.step("OnStored", last=line["run"]["last"], acks=set(map(acknowledgement, line["received"])))
+        self.process.is_reply_outdated = True
+
     def on_persisted(self, line):
         self.step("OnPersisted", write=line["write"])
         self.process.disks = {id: disk for id, disk in self.process.disks.items() if id >= line["write"]}
@@ -286,7 +295,7 @@ class RaftTranslator(Translator):
 
     def on_output(self, line):
         process, state = self.process, self.after
-        sent = []
+        sent = [(acknowledgement(ack), after) for ack, after in line["acks"]]
         for it in line["messages"]:
             kind, body = kind_of(it["message"])
             if m := self.message(line["node"], it["to"], it["message"]):
@@ -307,6 +316,7 @@ class RaftTranslator(Translator):
         fields = {name: getattr(state, name) for name in ("term", "vote", "base", "last")}
         expected = Record(fields, role=role, commit=line["commit"], match=frozenset((state.match or {}).items()))
         self.step("Output", state=expected, query=process.query, messages=sent)
+        self.compare_view(line)
         process.last_append, process.is_reply_outdated = None, False
 
     def prepare(self, m):
@@ -327,7 +337,9 @@ class RaftTranslator(Translator):
             self.process.round += 1
 
     def send(self, messages, notified=frozenset()):
-        """Takes the actions that send these Append and Fetched messages, and heartbeats to the `notified` peers."""
+        """Takes the actions that send these messages, and heartbeats to the `notified` peers."""
+        if acks := {m for m in messages if m["type"] == "Acknowledgement"}:
+            self.step("AcknowledgeWrite", runs=acks)
         appends = [m for m in messages if m["type"] == "Append"]
         if appends or notified:
             peers, ranges = {m["to"] for m in appends}, set(map(range_of, appends))

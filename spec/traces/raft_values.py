@@ -129,12 +129,18 @@ class Values:
         return Record({"type": kind, "from": sender, "to": receiver}, **fields)
 
 
+def acknowledgement(ack):
+    return ack.message(ack.round, leads=ack.sender == ack.leader)
+
+
 def range_of(m):
     return m["prev"], m["prev"] + len(m["entries"])
 
 
 def fits(m, state):
-    """Returns whether a node in this state can have created the Append or Fetched message."""
+    """Returns whether a node in this state can have created the Append, Fetched or Acknowledgement message."""
+    if m["type"] == "Acknowledgement":
+        return (state.term, state.leads) == (m["ballot"], m["leads"]) and m["last"] <= state.last
     prev, last = range_of(m)
     if state.term != m["term"] or prev < state.base:
         return False

@@ -79,6 +79,8 @@ class Translator:
         # Each step, with the line that it comes from.
         self.steps = []
         self.skipped = Counter()
+        # For each node, the commit index and the view that were last compared.
+        self.views = {}
 
     def constants(self):
         """Returns the values of the specification's constants. It is called after the last line."""
@@ -95,6 +97,14 @@ class Translator:
         """For a specification whose restart accepts any commit index that is chosen."""
         if output["write"] and (output["write"]["commit"] or 0) > output["commit"]:
             raise NoAction(f"the write stores the commit index {output['write']['commit']}, which the node has not reached")
+
+    def compare_view(self, output):
+        """Local reads count by the members that the protocol reports, and TraceRegions relies on that report."""
+        view, node = output["view"], output["node"]
+        if self.start["hold_ms"] and self.views.get(node) != (output["commit"], view):
+            self.views[node] = output["commit"], view
+            voters, outgoing = frozenset(view["voters"]), frozenset(view["outgoing"])
+            self.step("CompareView", view=Record(voters=voters, outgoing=outgoing, membersAfter=view["members_after"]))
 
     def skip(self, kind):
         assert kind in self.SKIPPED, f"{kind} has no action, and no reason in SKIPPED"

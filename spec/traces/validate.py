@@ -14,7 +14,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import mutants
-from checker import HERE, LINES_MIN, PROFILES, CheckerError, Run, translator_of, validate
+from checker import HERE, LINES_MIN, OPTIONS, PROFILES, CheckerError, Run, translator_of, validate
 from accepted import digest_of, run_unless_accepted
 from check import JAR, checker_name, install_checker
 
@@ -38,6 +38,7 @@ def parse_options():
     parser.add_argument("--engine", choices=ENGINES, action="append", help="may be repeated; by default all")
     parser.add_argument("--seeds", type=seed_range, default="1..4", metavar="FIRST[..END]", help="END is excluded")
     parser.add_argument("--profile", help="the simulator's profile; by default it depends on the seed")
+    parser.add_argument("--with", dest="option", choices=sorted(set(OPTIONS)), help="by default it depends on the seed")
     parser.add_argument("--lines", type=int, help="end each run after this many lines; by default 6,000")
     parser.add_argument("--load", choices=["light", "full"], default="light", help="`full` is the seed's own load")
     parser.add_argument("--mutants", nargs="*", metavar="NAME", help="try the seeds on these mutants, or on all")
@@ -65,8 +66,9 @@ def parse_options():
 
 def runs_of(engine, options):
     profile = lambda seed: options.profile or PROFILES[seed % len(PROFILES)]
+    option = lambda seed: options.option or OPTIONS[seed % len(OPTIONS)]
     lines = options.lines or translator_of(engine).LINES
-    return [Run(options.program, engine, seed, profile(seed), lines, options.load) for seed in options.seeds]
+    return [Run(options.program, engine, seed, profile(seed), lines, options.load, option(seed)) for seed in options.seeds]
 
 
 def check_program(run):
