@@ -61,6 +61,7 @@ mod quorum;
 mod random;
 mod read_mode;
 mod record;
+mod rejection;
 mod replicated_log;
 pub mod session;
 mod snapshot;
@@ -76,8 +77,8 @@ mod write_quorum;
 pub use ballot_index::{BallotIndex, BallotRange};
 pub use diagnostics::{ClockState, Diagnostics, LeaderReason, LocalReadsState};
 pub use engine::{
-    Effects, Engine, EngineConfig, EngineStatus, Input, LogRead, Outgoing, ReadReady, Recovered, Rejected, Rejection,
-    Role, RoleChange, SendSnapshot,
+    Effects, Engine, EngineConfig, EngineStatus, Input, LogRead, Outgoing, ReadReady, Recovered, Role, RoleChange,
+    SendSnapshot,
 };
 pub use engine_info::{EngineInfo, EngineSet};
 pub use entries::Entries;
@@ -100,6 +101,7 @@ pub use quorum::{Quorums, VoteResult, Votes};
 pub use random::SeededRandom;
 pub use read_mode::ReadMode;
 pub use record::{RECORD_ENTRIES_MAX, Record, records};
+pub use rejection::{Rejected, Rejection};
 pub use replicated_log::{
     Applied, Event, EventStream, Permit, ReplicaStatus, ReplicatedLog, RequestError, Stalls, StatusPredicate,
     Unconditional,

@@ -10,9 +10,9 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use crate::engine::Rejection;
 use crate::ids::NodeId;
 use crate::membership::{MEMBERS_MAX, Membership};
+use crate::rejection::Rejection;
 use crate::write_quorum::WriteQuorum;
 
 /// The maximum length of a member's `host:port` address, in bytes.

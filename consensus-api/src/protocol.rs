@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 
 use crate::Rollback;
 use crate::ballot_index::BallotRange;
-use crate::engine::{EngineConfig, EngineStatus, LogRead, Outgoing, Recovered, Rejection, Role, SendSnapshot};
+use crate::engine::{EngineConfig, EngineStatus, LogRead, Outgoing, Recovered, Role, SendSnapshot};
 use crate::engine_info::EngineInfo;
 use crate::entry::{Payload, SharedEntry};
 use crate::error::EngineError;
@@ -17,6 +17,7 @@ use crate::ids::{Ballot, LogId, LogIndex, LogReadId, NodeId, RequestId, WriteId}
 use crate::log_store::Write;
 use crate::membership::{AppliedMembership, Membership};
 use crate::read_mode::ReadMode;
+use crate::rejection::Rejection;
 use crate::time::{LogTime, MonoTime};
 
 /// A consensus protocol, such as Raft or Multi-Paxos.

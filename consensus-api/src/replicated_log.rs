@@ -9,10 +9,11 @@ use bytes::Bytes;
 use futures_core::Stream;
 
 use crate::diagnostics::Diagnostics;
-use crate::engine::{EngineStatus, Rejection, RoleChange};
+use crate::engine::{EngineStatus, RoleChange};
 use crate::ids::{EngineName, Era, LogIndex, NodeId};
 use crate::membership::{AppliedMembership, Membership};
 use crate::read_mode::ReadMode;
+use crate::rejection::Rejection;
 
 /// The authorization of a request that may wait for minutes, and is sent to the leader several times.
 #[async_trait]
