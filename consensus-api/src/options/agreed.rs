@@ -28,8 +28,7 @@ impl AgreedOptions {
     /// # Panics
     /// If the declarations exceed the bounds that [`EngineOption`] states.
     pub fn for_new_cluster(declared: &[EngineOption], options: &EngineOptions) -> AgreedOptions {
-        let is_off = |option: &EngineOption| is_optional(option) && options.number(option) == 0;
-        AgreedOptions::collect(declared, |option| (!is_off(option)).then(|| options.get(option)))
+        AgreedOptions::collect(declared, |option| Some(options.get(option)))
     }
 
     /// Returns only the explicitly set values of the options that must agree.
@@ -41,7 +40,9 @@ impl AgreedOptions {
     }
 
     fn collect(declared: &[EngineOption], value: impl Fn(&EngineOption) -> Option<OptionValue>) -> AgreedOptions {
-        let must_agree = declared.iter().filter(|option| option.must_agree);
+        // An option that is off is left out, so that version 0.1 can read the values.
+        let is_off = |option: &EngineOption| is_optional(option) && value(option) == Some(OptionValue::Number(0));
+        let must_agree = declared.iter().filter(|option| option.must_agree && !is_off(option));
         let values = must_agree.filter_map(|option| Some((key_of(option), value(option)?)));
         let agreed = AgreedOptions(values.collect());
         assert!(agreed.is_valid(), "too many options must agree, or a name is invalid: {agreed}");

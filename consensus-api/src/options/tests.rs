@@ -108,6 +108,7 @@ fn a_cluster_records_an_optional_option_only_while_it_is_on_and_then_demands_it_
     let parse = |text: &str| EngineOptions::parse(&declared, &Vec::from_iter(text.split(' ').map(str::to_owned)));
     assert_eq!(parse("hold=3"), Err(OptionError::Incomplete { name: "hold", needed: "skew" }));
     assert_eq!(AgreedOptions::for_new_cluster(&declared, &parse("hold=0").unwrap()), AgreedOptions::default());
+    assert_eq!(AgreedOptions::given(&declared, &parse("hold=0").unwrap()), AgreedOptions::default());
 
     let agreed = AgreedOptions::for_new_cluster(&declared, &parse("hold=3 skew=1").unwrap());
     assert_eq!(agreed.assignments(), ["hold=3", "skew=1"]);
