@@ -185,20 +185,23 @@ impl<P: Protocol> ProtocolEngine<P> {
     /// to the commit index, because the read would then wait for the hold.
     pub(super) fn serve_local_reads(&mut self) {
         let Some(local) = &mut self.local_reads else { return };
-        let view = self.protocol.quorum_view();
+        let (view, mut ready) = (self.protocol.quorum_view(), Vec::new());
         while let Some(batch) = local.batches.front() {
             let context = view.as_ref().map(|view| (view, self.leadership.ballot.era(), self.config.write_quorum));
             let committed_at_most = |last| self.protocol.committed_at_most(last);
             let index = context.and_then(|it| local.positions.read_index(batch.after, it, committed_at_most));
             if let Some(index) = index.filter(|index| *index <= self.apply_queue.emitted()) {
-                let ids = self.reads.complete(&batch.ids);
-                local.served += ids.len() as u64;
-                self.effects.reads_ready.extend(ids.into_iter().map(|id| ReadReady { id, index }));
+                ready.extend(batch.ids.iter().map(|id| ReadReady { id: *id, index }));
             } else if batch.ids.iter().any(|id| self.reads.contains(*id)) {
                 break;
             }
             local.batches.pop_front();
             local.late = local.late.saturating_sub(1);
+        }
+        if !ready.is_empty() {
+            let ready = self.reads.complete(ready, |ready| ready.id);
+            local.served += ready.len() as u64;
+            self.effects.reads_ready.extend(ready);
         }
         let of_next_read = || local.clock.trusted(self.now).map(|time| local.valid_after(time));
         if let Some((time, view)) = local.batches.front().map(|batch| batch.after).or_else(of_next_read).zip(view) {

@@ -69,9 +69,9 @@ impl ReadBatches {
         Ok(())
     }
 
-    /// Removes and returns those of these reads that are still waiting.
-    pub(super) fn complete(&mut self, ids: &[RequestId]) -> Vec<RequestId> {
-        let completed = ids.iter().copied().filter(|id| self.remove(*id)).collect();
+    /// Removes and returns those of these reads that are still waiting. It visits every batch, so pass all reads at once.
+    pub(super) fn complete<T>(&mut self, reads: Vec<T>, id_of: impl Fn(&T) -> RequestId) -> Vec<T> {
+        let completed = reads.into_iter().filter(|read| self.remove(id_of(read))).collect();
         self.drop_completed();
         completed
     }
@@ -233,7 +233,7 @@ impl<P: Protocol> ProtocolEngine<P> {
     /// Starts a quorum read for local reads that are late. Their callers repeat them if a new era has no quorum reads.
     pub(super) fn start_quorum_reads(&mut self, ids: Vec<RequestId>) {
         if self.protocol.read_mode(ReadMode::Quorum) != Some(ReadMode::Quorum) {
-            let (ids, leader) = (self.reads.complete(&ids), self.leadership.leader);
+            let (ids, leader) = (self.reads.complete(ids, |id| *id), self.leadership.leader);
             return self.reject(ids.into_iter().map(|id| Rejected { id, reason: Rejection::NotLeader { leader } }));
         }
         let ids: Vec<RequestId> = ids.into_iter().filter(|id| self.reads.contains(*id)).collect();
