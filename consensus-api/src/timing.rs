@@ -42,8 +42,9 @@ impl Timing {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct LeaseTiming {
-    /// The maximum drift of a node's clock, in parts per million. Quartz clocks stay below 200; a clock that NTP
-    /// corrects may reach 1,000. The clock of a paused virtual machine may stop, which exceeds every bound.
+    /// The maximum drift of a node's clock, in parts per million. Quartz clocks stay below 200, and a clock that ntpd
+    /// corrects may reach 1,000. chrony corrects a large offset at up to 83,333, unless its `maxslewrate` is lowered. The
+    /// clock of a paused virtual machine may stop, which exceeds every bound.
     pub clock_drift_ppm: u32,
 }
 

@@ -9,6 +9,11 @@ use super::Settings;
 /// How long a clock is not trusted after a jump. The kernel's bound on its error is read anew within this time.
 const PAUSE_AFTER_STEP: Duration = Duration::from_secs(1);
 
+/// Returns by how much the wall clock and the monotonic clock may diverge in this time without a jump, rounded up.
+fn divergence_max(elapsed: Duration) -> Duration {
+    elapsed / 50 + Duration::from_micros(4)
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct WallClock {
     settings: Settings,
@@ -32,7 +37,7 @@ impl WallClock {
         if let Some((before, time_before)) = self.last.replace((now, time)) {
             let elapsed = now.since(before);
             let jump = (time_before + elapsed).since(time).max(time.since(time_before + elapsed));
-            if jump > skew / 2 + 2 * self.settings.drift_over(elapsed) {
+            if jump > skew / 2 + divergence_max(elapsed) {
                 self.pause = (self.pause.0.max(now + PAUSE_AFTER_STEP), ClockState::Stepped);
             }
         }

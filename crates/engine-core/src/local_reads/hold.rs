@@ -1,7 +1,7 @@
 //! Decides when a committed entry may be applied: once a write quorum has held it for the time H.
 //!
 //! Timestamps show that soonest. But entries also arrive without them: after a restart, by catch-up, on QuePaxa's slow path,
-//! and around a change. So an entry is released at the latest H after this node has learned of its commit.
+//! and around a change. So an entry is also released once this node has known of its commit for the time H.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -15,6 +15,9 @@ use crate::direct_acks::{AckCounts, Acknowledgement, CountableEntries};
 const ACKS_MAX: usize = 4096;
 /// The times of releases are rounded up to this many microseconds, which bounds their number.
 const RESOLUTION_US: u64 = 500;
+/// Without timestamps, the hold is longer by this part of itself. The node's clock may then be far off, and a time daemon that
+/// corrects it also speeds up the monotonic clock. Linux allows just over a tenth, and chrony uses a twelfth by default.
+const SLEW_DIVISOR: u32 = 9;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Hold {
@@ -61,7 +64,7 @@ impl Hold {
     /// Records the commit index, and releases the entries whose commit this node has known for the time H.
     pub(crate) fn release_by_commit(&mut self, commit: LogIndex, now: MonoTime) {
         if commit > self.commits.back().map_or(self.released, |(_, known)| *known) {
-            let wait: Duration = self.settings.hold + self.settings.drift_over(self.settings.hold);
+            let wait: Duration = self.settings.hold + self.settings.hold / SLEW_DIVISOR;
             let due = MonoTime::from_micros((now + wait).micros.next_multiple_of(RESOLUTION_US));
             match self.commits.back_mut().filter(|(at, _)| *at == due) {
                 Some((_, known)) => *known = commit,
@@ -106,5 +109,32 @@ impl Hold {
         let Some((latest, _)) = self.commits.front() else { return MonoTime::NEVER };
         let next_old = self.recent.values().filter_map(|recent| Some(recent.front()?.0)).min();
         next_old.map_or(*latest, |due| clock.reaches(due).min(*latest))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use consensus_api::Ballot;
+
+    use super::*;
+
+    #[test]
+    fn the_hold_passes_although_a_time_daemon_speeds_the_clock_up_by_a_tenth() {
+        let mut hold = Hold::new(Settings::EXAMPLE, LogIndex(0));
+        let released = [0, 110_100, 112_000].map(|micros| {
+            hold.release_by_commit(LogIndex(1), MonoTime::from_micros(micros));
+            hold.released().0
+        });
+        assert_eq!(released, [0, 0, 1]);
+    }
+
+    #[test]
+    fn a_bounded_number_of_early_acknowledgements_wait() {
+        let mut hold = Hold::new(Settings::EXAMPLE, LogIndex(0));
+        for last in (1..).map(LogIndex).take(2 * ACKS_MAX) {
+            let run = BallotRange { first: LogIndex(1), last, ballot: Ballot::new(1, NodeId(1)) };
+            hold.record(NodeId(2), Acknowledgement { run, store: None, held_at: None }, WallTime::default());
+        }
+        assert_eq!(hold.recent[&NodeId(2)].len(), ACKS_MAX);
     }
 }

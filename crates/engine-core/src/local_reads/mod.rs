@@ -10,8 +10,8 @@
 //!                       └ and uses the first reports after this time
 //! ```
 //!
-//! **The assumption.** A wall clock that its node trusts is within δ/2 of the true time, and no monotonic clock runs faster
-//! than [`LeaseTiming`](consensus_api::LeaseTiming) allows. Otherwise reads can be stale. The log does not depend on clocks.
+//! **The assumption.** A wall clock that its node trusts is within δ/2 of the true time, and no monotonic clock runs more
+//! than 11 % too fast. Otherwise reads can be stale. The log does not depend on clocks.
 //!
 //! The rules:
 //!
@@ -108,7 +108,6 @@ pub(crate) struct Settings {
     pub(crate) skew: Duration,
     pub(crate) interval: Duration,
     checks_clock: bool,
-    drift_ppm: u32,
 }
 
 impl Settings {
@@ -120,14 +119,8 @@ impl Settings {
             skew: millis(&LOCAL_READS_CLOCK_SKEW_MS),
             interval: millis(&LOCAL_READS_INTERVAL_MS),
             checks_clock: config.options.is_on(&LOCAL_READS_CHECK_CLOCK),
-            drift_ppm: config.timing.lease.unwrap_or_default().clock_drift_ppm,
         };
         (!settings.hold.is_zero()).then_some(settings)
-    }
-
-    /// Returns by how much a monotonic clock may be wrong about this duration, rounded up.
-    fn drift_over(&self, duration: Duration) -> Duration {
-        duration.saturating_mul(self.drift_ppm) / 1_000_000 + Duration::from_micros(2)
     }
 }
 
@@ -138,6 +131,5 @@ impl Settings {
         skew: Duration::from_millis(10),
         interval: Duration::from_millis(5),
         checks_clock: true,
-        drift_ppm: 10_000,
     };
 }

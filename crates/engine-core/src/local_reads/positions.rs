@@ -54,3 +54,47 @@ impl Positions {
         Some(lowest.max(view.members_after))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use consensus_api::{Member, StoreId};
+
+    use super::*;
+
+    fn position(micros: u64, last: u64, era: Era) -> Position {
+        Position {
+            at: WallTime { micros },
+            last: LogId { index: LogIndex(last), ..LogId::default() },
+            era,
+            store: None,
+        }
+    }
+
+    /// Returns the read index in the first era, if two of three voters report 3, and the members have changed at this index.
+    fn read_index(reported_in: Era, members_after: u64) -> Option<LogIndex> {
+        let member = Member { address: "127.0.0.1:1".to_owned(), store: StoreId(1), priority: 0 };
+        let members = &Membership::of_voters((1..=3).map(|id| (NodeId(id), member.clone())));
+        let (commit, members_after) = (LogIndex(9), LogIndex(members_after));
+        let view = QuorumView { commit, last: LogId::default(), members, members_after, has_pending_change: false };
+        let mut positions = Positions::default();
+        (1..=2).for_each(|node| positions.record(NodeId(node), position(1, 3, reported_in)));
+        positions.read_index(WallTime::default(), (&view, Era::FIRST, WriteQuorum::Majority), |last| last.index)
+    }
+
+    #[test]
+    fn new_voters_that_lag_do_not_lower_the_index_below_their_configuration() {
+        assert_eq!([0, 7].map(|change| read_index(Era::FIRST, change)), [Some(LogIndex(3)), Some(LogIndex(7))]);
+    }
+
+    #[test]
+    fn positions_of_another_era_do_not_count() {
+        assert_eq!(read_index(Era::FIRST.next(1), 0), None);
+    }
+
+    #[test]
+    fn a_bounded_number_of_positions_are_kept() {
+        let mut positions = Positions::default();
+        (1..).take(2 * POSITIONS_MAX).for_each(|micros| positions.record(NodeId(1), position(micros, 0, Era::FIRST)));
+        assert_eq!(positions.0[&NodeId(1)].len(), POSITIONS_MAX);
+    }
+}
