@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use consensus_api::{LogIndex, ReplicatedLog, RequestError, SnapshotStore};
+use consensus_api::{LogIndex, ReadMode, ReplicatedLog, RequestError, SnapshotStore};
 use tempfile::NamedTempFile;
 
 use super::handle::{Node, Shared};
@@ -39,7 +39,7 @@ impl<M> Node<M> {
     /// Fails like [`read`](Node::read), if the file cannot be written, or if the store is in memory.
     pub async fn backup(&self, path: impl Into<PathBuf>) -> Result<(), BackupError> {
         let (shared, path) = (&self.shared, path.into());
-        shared.as_member(shared.read_barrier(shared.deadline())).await?;
+        shared.as_member(shared.read_barrier(ReadMode::Index, shared.deadline())).await?;
         let index = self.status().applied_index;
         for _ in 0..=SNAPSHOTS_MAX {
             let (own, to) = (shared.clone(), path.clone());

@@ -5,7 +5,7 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::{Limits, NodeId, StoreIdent, Timing, WriteQuorum};
+use consensus_api::{Limits, NodeId, ReadMode, StoreIdent, Timing, WriteQuorum};
 use replica::SnapshotSettings;
 #[cfg(feature = "quic")]
 use transport_quic::TransportLimits;
@@ -44,6 +44,7 @@ impl Builder {
             peers: BTreeMap::new(),
             timing: Timing::default(),
             request_timeout: Duration::from_secs(5),
+            read_mode: ReadMode::Index,
             key_ttl: Duration::from_secs(600),
             scrub_bytes_per_second: NonZeroU64::new(replica::scrub::BYTES_PER_SECOND_DEFAULT),
             snapshots: SnapshotSettings::default(),
@@ -97,6 +98,16 @@ impl Builder {
     /// Sets how long [`propose`](crate::Node::propose) and [`read`](crate::Node::read) wait. The default is 5 s.
     pub fn request_timeout(mut self, timeout: Duration) -> Builder {
         self.settings.request_timeout = timeout;
+        self
+    }
+
+    /// Sets how [`read`](crate::Node::read) makes its result linearizable. The default is [`ReadMode::Index`].
+    ///
+    /// The node does not start unless the engine supports the mode. [`ReadMode::Lease`] also needs a lease in the
+    /// [timing](Builder::timing), and [`ReadMode::Local`] needs the [options](Builder::engine_options) `local-reads-hold-ms` and
+    /// `local-reads-clock-skew-ms`.
+    pub fn read_mode(mut self, mode: ReadMode) -> Builder {
+        self.settings.read_mode = mode;
         self
     }
 

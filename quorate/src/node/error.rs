@@ -1,8 +1,8 @@
 //! The errors of a node. Each message says what failed, the value, and what to do.
 
 use consensus_api::{
-    ClusterId, EngineName, MemberError, NodeId, OptionError, REPLACE_NODE, Rejection, RequestError, SnapshotId,
-    StoreId, StoreOwner, WriteQuorum,
+    ClusterId, EngineName, MemberError, NodeId, OptionError, REPLACE_NODE, ReadMode, Rejection, RequestError,
+    SnapshotId, StoreId, StoreOwner, WriteQuorum,
 };
 use replica::{FatalError, ReplicaError};
 #[cfg(feature = "quic")]
@@ -35,6 +35,14 @@ pub enum StartError {
     /// An engine option is invalid, or contradicts the cluster's value.
     #[error(transparent)]
     EngineOption(#[from] OptionError),
+    /// The [read mode](crate::Builder::read_mode) does not work with the other settings.
+    #[error("the read mode {mode:?} needs {needs}; change that setting, or choose another mode")]
+    ReadMode {
+        /// The configured mode.
+        mode: ReadMode,
+        /// What the settings lack.
+        needs: &'static str,
+    },
     /// The write quorum differs from the cluster's write quorum.
     #[error(
         "the write quorum is {size}, but this cluster was bootstrapped with {cluster}, and quorums of both may not \

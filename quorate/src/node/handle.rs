@@ -72,7 +72,7 @@ impl<M: Machine> Node<M> {
     /// machine lags or hangs, or if this node has stopped or was removed. It is safe to retry.
     pub async fn read<R>(&self, read: impl FnOnce(&M::State) -> R) -> Result<R, RequestError> {
         let (shared, deadline) = (&self.shared, self.shared.deadline());
-        shared.as_member(shared.read_barrier(deadline)).await?;
+        shared.as_member(shared.read_barrier(shared.settings.read_mode, deadline)).await?;
         self.read_until(deadline, read).await
     }
 
@@ -201,9 +201,9 @@ impl Shared {
     }
 
     /// Passes a read barrier, and waits for a leader until the deadline.
-    pub(super) async fn read_barrier(&self, deadline: Instant) -> Result<(), RequestError> {
+    pub(super) async fn read_barrier(&self, mode: ReadMode, deadline: Instant) -> Result<(), RequestError> {
         loop {
-            match self.replica.read_barrier(ReadMode::Index, time_until(deadline)).await {
+            match self.replica.read_barrier(mode, time_until(deadline)).await {
                 Err(RequestError::Rejected(Rejection::NoLeader | Rejection::NotLeader { .. }))
                     if may_retry(deadline) =>
                 {

@@ -82,7 +82,7 @@ impl<M> Node<M> {
     pub async fn switch_engine(&self, to: EngineFactory) -> Result<(), RequestError> {
         let shared = &self.shared;
         let switch = async {
-            shared.read_barrier(shared.deadline()).await?;
+            shared.read_barrier(ReadMode::Index, shared.deadline()).await?;
             shared.replica.switch_engine(to.name(), CHANGE_TIMEOUT).await.map(drop)
         };
         shared.as_member(switch).await

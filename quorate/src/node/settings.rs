@@ -5,10 +5,11 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 
 use consensus_api::{
-    AgreedOptions, EngineError, EngineOptions, InitialCluster, Limits, Member, Membership, NodeId, StoreId, StoreIdent,
-    Timing, WriteQuorum, membership_change,
+    AgreedOptions, EngineError, EngineOptions, InitialCluster, Limits, Member, Membership, NodeId, ReadMode, StoreId,
+    StoreIdent, Timing, WriteQuorum, membership_change,
 };
 use engine_core::direct_acks::check_settings;
+use engine_core::local_reads::LOCAL_READS_HOLD_MS;
 use replica::{ReplicaError, SnapshotSettings};
 
 use super::database_folder::DatabaseFolder;
@@ -28,6 +29,7 @@ pub(super) struct Settings {
     pub(super) peers: BTreeMap<NodeId, String>,
     pub(super) timing: Timing,
     pub(super) request_timeout: Duration,
+    pub(super) read_mode: ReadMode,
     pub(super) key_ttl: Duration,
     pub(super) scrub_bytes_per_second: Option<NonZeroU64>,
     pub(super) snapshots: SnapshotSettings,
@@ -51,7 +53,7 @@ impl Settings {
         let bound = || listen.strip_suffix(":0").map_or_else(|| listen.clone(), |host| format!("{host}:1"));
         check_peer(self.node, self.advertise.clone().unwrap_or_else(bound))?;
         self.peers.iter().try_for_each(|(node, address)| check_peer(*node, address.clone()))?;
-        self.given_options()?;
+        self.check_read_mode(&self.given_options()?)?;
         if self.write_quorum != WriteQuorum::Majority && !self.engine.engines().first().has_flexible_quorums {
             let error = EngineError::WriteQuorum { engine: self.engine.name(), found: self.write_quorum };
             return Err(ReplicaError::Engine(error).into());
@@ -62,6 +64,20 @@ impl Settings {
             return Ok(Settings { network, ..self });
         }
         Ok(self)
+    }
+
+    fn check_read_mode(&self, options: &EngineOptions) -> Result<(), StartError> {
+        let needs = match self.read_mode {
+            // An added engine that lacks the default mode can still serve commands.
+            ReadMode::Index => return Ok(()),
+            mode if !self.engine.engines().first().reads.contains(&mode) => "another engine",
+            ReadMode::Lease if self.timing.lease.is_none() => "a lease in the timing",
+            ReadMode::Local if options.number(&LOCAL_READS_HOLD_MS) == 0 => {
+                "the engine options local-reads-hold-ms and local-reads-clock-skew-ms"
+            }
+            _ => return Ok(()),
+        };
+        Err(StartError::ReadMode { mode: self.read_mode, needs })
     }
 
     /// Checks the settings against the cluster of a store.

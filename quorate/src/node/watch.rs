@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use consensus_api::{Ballot, ReplicaStatus, ReplicatedLog, RequestError, Role};
+use consensus_api::{Ballot, ReadMode, ReplicaStatus, ReplicatedLog, RequestError, Role};
 use replica::Replica;
 
 use super::handle::{Node, RETRY_PAUSE, Shared};
@@ -57,7 +57,7 @@ impl<M> Node<M> {
             let has_ended =
                 |status: &ReplicaStatus| (status.engine.role, status.engine.ballot) != (Role::Leader, ballot);
             let work = async {
-                while shared.read_barrier(shared.deadline()).await.is_err() {
+                while shared.read_barrier(ReadMode::Index, shared.deadline()).await.is_err() {
                     runtime::time::sleep(RETRY_PAUSE).await;
                 }
                 task(ballot).await

@@ -25,6 +25,7 @@ mod conformance;
 mod counter;
 mod exactly_once;
 mod leadership;
+mod read_modes;
 mod simulation;
 mod transports;
 mod versions;
