@@ -74,9 +74,8 @@ fn lighten(knobs: &mut Knobs, plan: &mut FaultPlan) {
     }
 }
 
-/// The clients take the read modes in turn, so a few clients would otherwise often have no local read.
+/// Spends the lines of a trace on reads, and not on positions.
 fn favour_local_reads(knobs: &mut Knobs) {
-    knobs.workload.reads.splice(0..0, [ReadMode::Local; 2]);
     knobs.workload.reads_percent = LOCAL_READS_PERCENT;
     knobs.options.set(&LOCAL_READS_INTERVAL_MS, OptionValue::Number(POSITION_INTERVAL_MS));
 }

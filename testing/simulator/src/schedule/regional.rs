@@ -48,8 +48,8 @@ impl Knobs {
         let error = if option == Regional::WrongClocks { Duration::from_millis(100) } else { reported_error };
         self.wall_clocks = WallClocks { error, reported_error };
         if option == Regional::LocalReads {
-            let others = self.workload.reads.len();
-            self.workload.reads.extend(vec![ReadMode::Local; 2 * others]);
+            // The clients take the modes in turn, and some runs have a single client.
+            self.workload.reads = self.workload.reads.iter().flat_map(|other| [ReadMode::Local, *other]).collect();
         }
     }
 }
