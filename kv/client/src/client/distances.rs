@@ -7,12 +7,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use runtime::net::TcpStream;
+use runtime::time::Instant;
+
+use crate::backoff::Backoff;
 
 /// A smaller difference is no reason to prefer a node.
 const NEGLIGIBLE: Duration = Duration::from_millis(5);
 /// A leader counts as far only after this many measurements, because a busy machine lengthens some of them.
 const MEASUREMENTS_MIN: u32 = 3;
 const ADDRESSES_MAX: usize = 256;
+/// The interval between searches for a nearer node. It grows, because that node may be down.
+const SEARCH_BACKOFF: Backoff = Backoff { min: Duration::from_secs(2), max: Duration::from_secs(60) };
+/// The delay before the next search if the node that a search has found serves no requests. Each such move stalls requests.
+const RETURN_BACKOFF: Backoff = Backoff { min: Duration::from_secs(10), max: Duration::from_secs(600) };
 
 /// Returns the kernel's measurement of a new connection's round trip. The client's own clock also measures how long its task
 /// has waited for a CPU, so on a busy machine a node on loopback would seem far.
@@ -79,6 +86,55 @@ impl Distances {
         let is_candidate = |it: &&String| self.is_nearer(it, active) || has_unknown && self.of(it).is_none();
         addresses.iter().filter(is_candidate).cloned().collect()
     }
+}
+
+/// Decides when the client may search for a nearer node.
+#[derive(Debug)]
+pub(super) struct SearchTimer {
+    pub(super) due: Instant,
+    /// The number of searches since the last move to a nearer node.
+    searches: u32,
+    /// When the client has moved to its active node, if it did so because that node is nearer.
+    moved_at: Option<Instant>,
+    /// The number of nearer nodes in a row that the client has soon left as unhealthy.
+    vain_moves: u32,
+}
+
+impl SearchTimer {
+    pub(super) fn new(now: Instant) -> SearchTimer {
+        SearchTimer { due: now, searches: 0, moved_at: None, vain_moves: 0 }
+    }
+
+    pub(super) fn on_searched(&mut self, now: Instant, random: u64) {
+        self.due = now + SEARCH_BACKOFF.delay(self.searches, random);
+        self.searches = self.searches.saturating_add(1);
+    }
+
+    /// Records a new connection, and why the client has left its previous node.
+    pub(super) fn on_connected(&mut self, cause: Move, now: Instant, random: u64) {
+        let stayed = self.moved_at.take().map(|moved_at| now - moved_at);
+        let delay = match (cause, stayed) {
+            (Move::FromUnhealthy, Some(stayed)) => {
+                self.vain_moves = if stayed < RETURN_BACKOFF.max { self.vain_moves.saturating_add(1) } else { 0 };
+                RETURN_BACKOFF.delay(self.vain_moves, random)
+            }
+            // After a crash, many clients connect at once, and their slow handshakes make a near node seem far.
+            _ => SEARCH_BACKOFF.delay(0, random),
+        };
+        if cause == Move::ToNearer {
+            (self.due, self.searches, self.moved_at) = (now, 0, Some(now));
+        }
+        self.due = self.due.max(now + delay);
+    }
+}
+
+/// Why the client has a new connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Move {
+    ToNearer,
+    /// The previous node accepts connections, but does not serve requests.
+    FromUnhealthy,
+    Other,
 }
 
 #[cfg(test)]

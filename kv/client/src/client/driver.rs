@@ -27,7 +27,7 @@ use tokio::sync::{Notify, watch};
 use super::addresses::Addresses;
 use super::clock;
 use super::dial::{Dialer, Target};
-use super::distances::Distances;
+use super::distances::{Distances, SearchTimer};
 use super::error::ClientError;
 use super::link::Link;
 use super::liveness::{Expected, StallTolerance};
@@ -89,9 +89,7 @@ pub(super) struct Driver {
     /// The earliest time of the next attempt to move to the leader.
     leader_due: Instant,
     distances: Distances,
-    /// The earliest time of the next attempt to move to a nearer node, and the number of such attempts.
-    nearer_due: Instant,
-    nearer_attempts: u32,
+    search: SearchTimer,
     /// The earliest time of an attempt while the client has no request and no watch.
     idle_due: Instant,
     failures: u32,
@@ -134,8 +132,7 @@ impl Driver {
             switch_due: now,
             leader_due: now,
             distances: Distances::default(),
-            nearer_due: now,
-            nearer_attempts: 0,
+            search: SearchTimer::new(now),
             idle_due: now,
             failures: 0,
             unhealthy_count: 0,

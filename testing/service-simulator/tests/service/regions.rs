@@ -57,6 +57,28 @@ async fn the_default_client_uses_its_nearest_node_and_returns_to_it(engine: &str
     assert!(median_of(400, SECOND / 10, stale_get).await < 5 * MILLISECOND);
 }
 
+async fn the_client_returns_less_and_less_often_to_a_near_node_that_serves_nothing(engine: &str) {
+    let (cluster, [leader, far, near]) = start_with(engine, &[]).await;
+    [leader, far].iter().for_each(|id| cluster.tcp.set_distance(&cluster.host_name(*id), 40 * MILLISECOND));
+    let client = cluster.client().connect().await.unwrap();
+    cluster.set_disk_hung(near, true);
+    let (began, mut stalls) = (Instant::now(), Vec::new());
+    while began.elapsed() < 330 * SECOND {
+        let latency = timed(client.put("k", "v")).await;
+        stalls.extend((latency > SECOND / 2).then(|| began.elapsed()));
+        sleep(SECOND / 2).await;
+    }
+    // The fourth return follows the third after 80 to 160 s. Searches for a node that is down are at most 60 s apart.
+    assert!(stalls.windows(2).any(|pair| pair[1] - pair[0] >= 80 * SECOND), "{stalls:?}");
+}
+
+async fn a_long_hold_is_no_overload(engine: &str) {
+    let options = ["--engine-option=local-reads-hold-ms=1000", "--engine-option=local-reads-clock-skew-ms=1"];
+    let (cluster, [_, follower, _]) = start_with(engine, &options).await;
+    let latency = median_of(400, SECOND / 50, || timed(put(&cluster, follower, "v"))).await;
+    assert!(latency < 1100 * MILLISECOND, "{latency:?} for a hold of 1 s and two message delays");
+}
+
 async fn a_node_whose_path_becomes_long_keeps_admitting_while_the_others_write(engine: &str) {
     let (cluster, [leader, near, far]) = start(engine).await;
     join_all([leader, near, far].map(|id| put(&cluster, id, "v"))).await;
@@ -106,6 +128,8 @@ async fn a_local_get_sees_each_put_without_a_round_trip(engine: &str) {
 
 with_each_engine!(
     the_default_client_uses_its_nearest_node_and_returns_to_it,
+    the_client_returns_less_and_less_often_to_a_near_node_that_serves_nothing,
+    a_long_hold_is_no_overload,
     a_node_whose_path_becomes_long_keeps_admitting_while_the_others_write,
     the_write_queue_of_etcd_fills_a_long_link,
     direct_acknowledgements_save_a_follower_a_round_trip,

@@ -15,6 +15,7 @@ use runtime::time::Instant;
 use super::{ActiveNode, Driver};
 use crate::backoff::Backoff;
 use crate::client::dial::{DialError, Dialed, Dialer};
+use crate::client::distances::Move;
 use crate::client::error::ClientError;
 use crate::client::link::Link;
 use crate::error::without_advice;
@@ -25,8 +26,6 @@ use crate::wire::{HelloError, HelloRejection, Leader, Purpose, Welcome};
 const REDIAL_BACKOFF: Backoff = Backoff { min: Duration::from_millis(20), max: Duration::from_millis(500) };
 /// The interval between attempts to reach the leader while another node serves the client.
 const LEADER_REDIAL_INTERVAL: Duration = Duration::from_secs(1);
-/// The interval between attempts to reach a nearer node. It grows, because that node may be down or may refuse requests.
-const NEARER_BACKOFF: Backoff = Backoff { min: Duration::from_secs(2), max: Duration::from_secs(60) };
 /// How long a node is used before the client may leave it as unhealthy. The delay grows with each unhealthy node in a
 /// row, so that the client does not cycle through nodes that all fail.
 const SWITCH_BACKOFF: Backoff = Backoff { min: Duration::from_millis(250), max: Duration::from_secs(4) };
@@ -58,6 +57,17 @@ enum Reason {
     Leader(String),
     /// These addresses [may be nearer](super::super::distances) than the active node.
     Nearer(Vec<String>),
+}
+
+impl Reason {
+    fn as_move(&self) -> Move {
+        match self {
+            Reason::Nearer(_) => Move::ToNearer,
+            Reason::Unresponsive | Reason::Refusing => Move::FromUnhealthy,
+            // A node that is down or knows no leader costs a search nothing, because the client does not move there.
+            Reason::Disconnected | Reason::Silent | Reason::Leaderless | Reason::Leader(_) => Move::Other,
+        }
+    }
 }
 
 /// The address that an attempt ended at, and the outcome there.
@@ -156,7 +166,7 @@ impl Driver {
         });
         let nearer = self.distances.candidates(self.addresses.all(), &active.address, !active.has_searched);
         // Neither wish may starve the other: a leader or a near node can be unreachable for a long time.
-        let is_leader_first = nearer.is_empty() || self.leader_due < self.nearer_due;
+        let is_leader_first = nearer.is_empty() || self.leader_due < self.search.due;
         match leader.filter(|_| is_leader_first) {
             Some(address) => Some(Reason::Leader(address.clone())),
             None => (!nearer.is_empty()).then_some(Reason::Nearer(nearer)),
@@ -167,7 +177,7 @@ impl Driver {
     fn due(&self, reason: &Reason) -> Instant {
         match reason {
             Reason::Leader(_) => self.leader_due,
-            Reason::Nearer(_) => self.nearer_due,
+            Reason::Nearer(_) => self.search.due,
             Reason::Disconnected => self.dial_due,
             Reason::Leaderless => {
                 let due = self.active.as_ref().and_then(|it| it.leader_loss.search_due()).unwrap_or(self.dial_due);
@@ -278,8 +288,7 @@ impl Driver {
 
     /// Moves to the node that has responded first, if it is nearer and has a leader. A failure is no fault of the active node.
     fn on_searched(&mut self, address: String, reason: &Reason, dialed: Option<Dialed>, now: Instant) {
-        self.nearer_due = now + NEARER_BACKOFF.delay(self.nearer_attempts, self.random.next_u64());
-        self.nearer_attempts = self.nearer_attempts.saturating_add(1);
+        self.search.on_searched(now, self.random.next_u64());
         let Some(active) = &mut self.active else { return };
         active.has_searched = true;
         let Some(dialed) = dialed else { return };
@@ -339,8 +348,7 @@ impl Driver {
         self.leader_due = now + if is_to_leader { LEADER_REDIAL_INTERVAL } else { Duration::ZERO };
         self.dial_due = now;
         let jitter = self.random.next_u64();
-        // After a crash, many clients connect at once, and their slow handshakes make a near node seem far.
-        self.nearer_due = self.nearer_due.max(now + NEARER_BACKOFF.delay(0, jitter));
+        self.search.on_connected(reason.as_move(), now, jitter);
         self.switch_due = now + SWITCH_BACKOFF.delay(self.unhealthy_count, jitter);
         self.set_leader(link.welcome.leader.clone());
         // The known nodes may all be removed from the cluster before this client hears of another leader.
