@@ -151,7 +151,7 @@ impl AckCounts {
 mod tests {
     use std::sync::Arc;
 
-    use consensus_api::{Entry, LogTime, Member, RequestId};
+    use consensus_api::{EngineName, Entry, Epoch, LogTime, Member, RequestId};
 
     use super::*;
 
@@ -194,7 +194,13 @@ mod tests {
 
     #[test]
     fn a_run_ends_at_a_change_and_at_a_slot_state() {
-        let change = Payload::Membership { id: RequestId::default(), membership: Arc::default() };
+        let (id, engine) = (RequestId::default(), EngineName::new("raft"));
+        check_runs_around(&Payload::Membership { id, membership: Arc::default() });
+        check_runs_around(&Payload::StopSign { id, engine, membership: Arc::default(), position: 1 });
+        check_runs_around(&Payload::Leader(Epoch::default()));
+    }
+
+    fn check_runs_around(change: &Payload) {
         let entry = |index| {
             let payload = if index == 3 { change.clone() } else { Payload::Tick };
             Arc::new(Entry { index: LogIndex(index), ballot: BALLOT, log_time: LogTime::default(), payload })

@@ -6,11 +6,11 @@ use std::time::Duration;
 use consensus_api::{Limits, LogIndex, NodeId, OptionValue, ReadMode, RequestId};
 use engine_raft::Raft;
 use engine_raft::options::EARLY_APPENDS;
-use simulator::WorldConfig;
 use simulator::schedule::Regional;
+use simulator::{Switching, WorldConfig};
 
 use super::random_schedules::run_with;
-use super::sim::{FOUR, MessageNames, ONE, Sim, THREE, TWO};
+use super::sim::{FOUR, MessageNames, ONE, Sim, THREE, TWO, election_timeouts};
 
 scenarios! {
     all {
@@ -19,6 +19,9 @@ scenarios! {
         a_get_at_the_leader_sees_a_put_that_only_a_follower_knows_to_be_committed,
         no_member_counts_under_a_leader_without_the_option,
         a_peer_of_an_earlier_version_gets_no_direct_acknowledgement,
+        the_commit_index_of_the_leader_replaces_a_lost_acknowledgement,
+        acknowledgements_do_not_delay_an_election,
+        a_follower_takes_a_snapshot_beyond_the_commit_index_of_its_leader,
         a_read_does_not_wait_for_a_slow_round_in_flight,
         direct_acknowledgements_survive_random_faults,
     }
@@ -102,6 +105,50 @@ fn a_peer_of_an_earlier_version_gets_no_direct_acknowledgement<P: MessageNames>(
     assert!(sim.acknowledged(put));
 }
 
+fn the_commit_index_of_the_leader_replaces_a_lost_acknowledgement<P: MessageNames>() {
+    let (mut sim, put) = with_put_in_flight::<P>(with_option());
+    for node in [ONE, THREE] {
+        sim.write(node);
+        assert_eq!(sim.take_packets(node, TWO, DIRECT_ACK).len(), 1);
+    }
+    sim.stabilize();
+    assert!(sim.acknowledged(put));
+}
+
+fn acknowledgements_do_not_delay_an_election<P: MessageNames>() {
+    let (mut sim, _) = with_put_in_flight::<P>(with_option());
+    sim.write(ONE);
+    let [to_two, to_three] = [TWO, THREE].map(|node| {
+        while sim.in_flight(ONE, node, DIRECT_ACK) < 60 {
+            assert!(sim.duplicate(ONE, node, DIRECT_ACK) > 0);
+        }
+        sim.take_packets(ONE, node, DIRECT_ACK)
+    });
+    sim.crash(ONE);
+    for copies in to_two.into_iter().zip(to_three) {
+        sim.deliver_held(<[_; 2]>::from(copies).into());
+        sim.run_for(election_timeouts(1) / 10);
+    }
+    assert_eq!([TWO, THREE].map(|node| sim.received(ONE, node, DIRECT_ACK) >= 60), [true, true]);
+    assert!(sim.leads(TWO) || sim.leads(THREE));
+}
+
+fn a_follower_takes_a_snapshot_beyond_the_commit_index_of_its_leader<P: MessageNames>() {
+    let mut config = with_option();
+    config.snapshots.tail_entries = 0;
+    let (mut sim, _) = with_put_in_flight::<P>(config);
+    sim.write(TWO);
+    sync_and_acknowledge_to_two(&mut sim, ONE);
+    sim.isolate(ONE);
+    sim.take_snapshot(TWO);
+    assert!(sim.leads(ONE) && sim.world.trimmed_through(TWO) > sim.commit(ONE));
+    sim.isolate(THREE);
+    sim.world.restore_link(ONE, TWO);
+    sim.world.restore_link(TWO, ONE);
+    sim.commits_write(ONE);
+    assert!(sim.leads(ONE) && sim.value(ONE, "k").as_deref() == Some("x"));
+}
+
 /// A node that is still in the entry's term would count the copy, although a leader in between may overwrite it (figure 8).
 fn a_copy_of_an_earlier_term_is_not_acknowledged() {
     let limits = Limits::default().with(|limits| limits.message_bytes_max = 64);
@@ -160,4 +207,9 @@ fn a_read_does_not_wait_for_a_slow_round_in_flight<P: MessageNames>() {
 
 fn direct_acknowledgements_survive_random_faults<P: MessageNames>() {
     assert!(run_with::<P>(Regional::DirectAcks, 1..41).members_changed > 0);
+}
+
+#[test]
+fn direct_acknowledgements_survive_switches() {
+    assert!(run_with::<Switching>(Regional::DirectAcks, 1..17).stop_signs > 16);
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use consensus_api::{NodeId, ReadMode};
 use simulator::schedule::Regional;
 use simulator::world::WallClock;
-use simulator::{Violation, WorldConfig};
+use simulator::{Switching, Violation, WorldConfig};
 
 use super::random_schedules::run_with;
 use super::sim::{MessageNames, ONE, Sim, THREE, TWO};
@@ -18,6 +18,7 @@ scenarios! {
         a_node_without_a_bound_on_its_clock_asks_a_quorum,
         a_read_asks_a_quorum_if_positions_are_missing,
         a_long_hold_costs_no_leadership,
+        a_held_entry_has_no_reply_and_is_in_no_snapshot,
         positions_do_not_delay_an_election,
         members_without_reads_exchange_no_positions,
         local_reads_survive_random_faults,
@@ -116,6 +117,18 @@ fn a_long_hold_costs_no_leadership<P: MessageNames>() {
     assert!(sim.leads(ONE) && sim.ballot(ONE) == ballot);
 }
 
+fn a_held_entry_has_no_reply_and_is_in_no_snapshot<P: MessageNames>() {
+    let mut config = WorldConfig::default().with_local_reads(1000, SKEW_MS);
+    config.snapshots.tail_entries = 0;
+    let mut sim = Sim::<P>::across_regions(config, ONE_WAY_MS);
+    let put = sim.append(ONE, "k", "x");
+    sim.run_for(Duration::from_millis(200));
+    let index = sim.index_on_disk(TWO, put).unwrap();
+    sim.take_snapshot(TWO);
+    assert!(sim.commit(TWO) >= index && sim.world.trimmed_through(TWO) == index.previous());
+    assert!(!sim.acknowledged(put) && [ONE, TWO, THREE].iter().all(|node| sim.value(*node, "k").is_none()));
+}
+
 fn positions_do_not_delay_an_election<P: MessageNames>() {
     let mut sim = subscribed::<P>([0; 3]);
     sim.crash(ONE);
@@ -139,4 +152,10 @@ fn local_reads_survive_random_faults<P: MessageNames>() {
 
 fn wrong_clocks_never_damage_the_log<P: MessageNames>() {
     assert!(run_with::<P>(Regional::WrongClocks, 1..17).members_changed > 0);
+}
+
+#[test]
+fn local_reads_survive_switches() {
+    let counts = run_with::<Switching>(Regional::LocalReads, 1..13);
+    assert!(counts.local_reads > 100 && counts.stop_signs > 12, "{counts:?}");
 }
