@@ -36,7 +36,9 @@ pub struct Scenario {
     pub protocol: Protocol,
     /// One load for each group of clients.
     pub loads: Vec<Load>,
-    /// The time before the window.
+    /// The time without a load, once the links are set.
+    pub idle_ms: u64,
+    /// The time under load before the window.
     pub warmup_ms: u64,
     /// The measured time.
     pub window_ms: u64,

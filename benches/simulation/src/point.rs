@@ -1,8 +1,8 @@
 //! The course of one point, which is that of a real run.
 //!
 //! ```text
-//!   election │ learners │ links │ backlog │ warm-up │ window ── steps ── │ heal │ the last responses
-//!                                                   ▲ counts             ▲ counts
+//!   election │ learners │ links │ idle │ backlog │ warm-up │ window ── steps ── │ heal │ the last responses
+//!                                                          ▲ counts             ▲ counts
 //! ```
 
 use std::collections::BTreeMap;
@@ -54,6 +54,9 @@ impl Simulation<'_> {
         self.wait_in_sync().await?;
         self.set_links(links);
         self.cluster.peers.limit_senders(self.scenario.node_rate_bytes_per_s);
+        if self.scenario.idle_ms > 0 {
+            sleep(Duration::from_millis(self.scenario.idle_ms)).await;
+        }
         Ok(())
     }
 

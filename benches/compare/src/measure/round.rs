@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use compare::BoxError;
 use futures_util::future::join_all;
+use tokio::time::sleep;
 
 use super::aging::{self, PausedClusters};
 use super::apiserver::Apiserver;
@@ -84,7 +85,7 @@ impl<'a> Round<'a> {
             clusters.iter_mut().map(|it| within(START_TIMEOUT, "the cluster is not ready", it.start_or_resume()));
         let started = join_all(started).await;
         let load_ms: u64 = cases.iter().map(|case| case.warmup_ms + case.window_ms).sum();
-        let preparation_ms = case.keys * PRELOAD_PER_KEY_MS + case.aged_puts * AGING_PER_PUT_MS;
+        let preparation_ms = case.idle_ms + case.keys * PRELOAD_PER_KEY_MS + case.aged_puts * AGING_PER_PUT_MS;
         let limit = OVERTIME_MAX + Duration::from_millis(load_ms + preparation_ms);
         let outcomes = clusters.iter_mut().zip(started).map(async |(cluster, started)| {
             started?;
@@ -123,6 +124,7 @@ impl<'a> Round<'a> {
             ranges::write_keys(cluster).await?;
         }
         aging::age(cluster).await?;
+        sleep(Duration::from_millis(cases[0].idle_ms)).await;
         let mut points = Vec::new();
         for case in cases {
             cluster.setup.case = case;

@@ -118,6 +118,7 @@ impl SimulatedRound<'_> {
             node_rate_bytes_per_s: case.node_rate_bytes_per_s,
             protocol,
             loads: (0..).zip(&routes).map(load).collect(),
+            idle_ms: case.idle_ms,
             warmup_ms: case.warmup_ms,
             window_ms: case.window_ms,
             steps: case.steps(&subject.engine, seed)?,

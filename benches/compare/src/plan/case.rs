@@ -87,6 +87,8 @@ pub(crate) struct Case {
     pub latency_bound_ms: Option<u64>,
     /// Further flags of `kv-service bench`.
     pub load_flags: Vec<String>,
+    /// The time for which the nodes run with their links and without a load, before the warm-up.
+    pub idle_ms: u64,
     pub warmup_ms: u64,
     pub window_ms: u64,
     /// The loads that replace `kv-service bench`. At most one of them is set.
@@ -147,6 +149,7 @@ impl Default for Case {
             history_keys: 16,
             timeout_ms: 10_000,
             load_flags: Vec::new(),
+            idle_ms: 0,
             warmup_ms: 1000,
             window_ms: 5000,
             ranges: None,
@@ -365,8 +368,9 @@ impl Case {
             (!self.spread || self.client.is_none(), "choose one of client and spread"),
             (self.watchers.is_none() || protocol == Protocol::Etcd, "set protocol to \"etcd\" to measure watchers"),
             (
-                (1..=SIMULATED_WINDOW_MS_MAX).contains(&self.window_ms) && self.warmup_ms <= TIME_MS_MAX,
-                "use a window of 1 ms to a day, and a warm-up of at most an hour",
+                (1..=SIMULATED_WINDOW_MS_MAX).contains(&self.window_ms)
+                    && self.warmup_ms.max(self.idle_ms) <= TIME_MS_MAX,
+                "use a window of 1 ms to a day, and a warm-up and an idle time of at most an hour",
             ),
         ]
     }

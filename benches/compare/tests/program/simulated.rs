@@ -57,6 +57,24 @@ fn every_engine_promotes_a_learner_removes_a_member_and_switches() {
     }
 }
 
+#[test]
+fn the_leadership_leaves_a_far_region_while_the_cluster_is_idle() {
+    let workspace = Workspace::new(
+        "subjects = ['raft', 'paxos', 'quepaxa']\n\
+         cases = [{ name = 'at once' }, { name = 'later', idle_ms = 15000 }]\n\
+         [defaults]\n\
+         leader = 3\nleader_may_move = true\nrate_per_s = 20\nkeys = 1\nclients = 4\nwarmup_ms = 0\nwindow_ms = 1000\n\
+         regions = [{ name = 'near', nodes = [1, 2], round_trips_ms = [0, 100] }, \
+         { name = 'far', nodes = [3], round_trips_ms = [100, 0] }]",
+    );
+    said(workspace.simulate(1).output().unwrap(), true);
+    for engine in ["raft", "paxos", "quepaxa"] {
+        let [at_once, later] = ["at once", "later"]
+            .map(|case| figure(&workspace.experiment(), (engine, &format!("{case}, clients in near")), "put_p50_us"));
+        assert!(at_once > 200e3 && later < 20e3, "{engine}: {at_once} and {later} µs");
+    }
+}
+
 /// A network card carries 100 values per second, and each value must reach at least two other nodes.
 const SLOW_CARDS: &str = "baseline_once = true\n\
      defaults = { nodes = 5, node_rate_bytes_per_s = 1_000_000, value_bytes = 10_000, clients = 20, spread = true, keys = 20, \
