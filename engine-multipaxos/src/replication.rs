@@ -211,6 +211,7 @@ impl MultiPaxosProtocol {
             progress.in_flight.acknowledged(first, last, self.now);
         }
         self.advance_chosen();
+        self.learn_from_peer(from, reply.chosen_through);
     }
 
     /// Queues the slots that have not arrived, to send them again.
@@ -241,6 +242,7 @@ impl MultiPaxosProtocol {
             leader.reads.acknowledge(from, reply.round);
             leader.lease.record_grant((from, reply.round), reply.lease_grant, me, quorums);
         }
+        self.learn_from_peer(from, reply.chosen_through);
     }
 
     /// Records that a peer has replied in this ballot, and how much it knows to be chosen. Returns false unless this
@@ -251,12 +253,17 @@ impl MultiPaxosProtocol {
         progress.record_response(sender.now, &sender.config.timing);
         progress.chosen_through = progress.chosen_through.max(chosen_through);
         leader.activity.record(from, sender.now);
-        // The peer knows more to be chosen, from an earlier leader, than the quorum that elected this leader. It does
-        // not accept those slots again, so without the other voters this node can only learn them from the peer.
-        if chosen_through > sender.log.chosen_through() && !self.is_catching_up() {
+        true
+    }
+
+    /// Requests the slots that a peer knows to be chosen, from an earlier leader, while the quorum that elected this leader
+    /// did not. The peer does not accept them again, so without the other voters this node can only learn them from it.
+    ///
+    /// Count the peer's reply first. With direct acknowledgements, a reply often reports the slots that it accepts as chosen.
+    fn learn_from_peer(&mut self, from: NodeId, chosen_through: LogIndex) {
+        if chosen_through > self.log.chosen_through() && !self.is_catching_up() {
             self.request_chosen(from, chosen_through);
         }
-        true
     }
 
     /// Counts this node's own acceptance of the open slots up to the first slot that is not durable. Take slot 5,

@@ -1,12 +1,14 @@
 //! Direct acknowledgements, and read rounds that overlap. The world checks that a committed entry is on a quorum of disks, and
 //! that no read is stale.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use consensus_api::{Limits, LogIndex, NodeId, OptionValue, ReadMode, RequestId};
+use consensus_api::{Limits, LogIndex, NodeId, OptionValue, PEER_VERSION, ReadMode, RequestId};
 use engine_raft::Raft;
 use engine_raft::options::EARLY_APPENDS;
 use simulator::schedule::Regional;
+use simulator::trace::Event;
 use simulator::{Switching, WorldConfig};
 
 use super::random_schedules::run_with;
@@ -15,6 +17,7 @@ use super::sim::{FOUR, MessageNames, ONE, Sim, THREE, TWO, election_timeouts};
 scenarios! {
     all {
         a_follower_needs_no_commit_index_from_the_leader,
+        the_option_adds_no_other_kind_of_message,
         an_append_does_not_count_as_the_copy_of_the_leader,
         a_get_at_the_leader_sees_a_put_that_only_a_follower_knows_to_be_committed,
         no_member_counts_under_a_leader_without_the_option,
@@ -65,6 +68,24 @@ fn a_follower_needs_no_commit_index_from_the_leader<P: MessageNames>() {
         let put = sim.append(TWO, "k", "x");
         assert!(sim.latency_ms(put).abs_diff(expected_ms) <= 1, "{nodes} nodes, {expected_ms} ms");
     }
+}
+
+/// A follower now reports commits that its leader does not know yet. The leader must not fetch those entries.
+fn the_option_adds_no_other_kind_of_message<P: MessageNames>() {
+    let kinds_with = |config| {
+        let mut sim = Sim::<P>::across_regions(config, 20);
+        let put = sim.append(TWO, "k", "x");
+        sim.run(2);
+        assert!(sim.acknowledged(put));
+        let kinds = sim.history().iter().filter_map(|event| match event {
+            Event::Received(packet) => packet.message.describe().split(' ').next().map(str::to_owned),
+            _ => None,
+        });
+        BTreeSet::from_iter(kinds)
+    };
+    let without_option = WorldConfig { peer_version: PEER_VERSION, ..WorldConfig::default() };
+    let added = &kinds_with(with_option()) - &kinds_with(without_option);
+    assert_eq!(Vec::from_iter(added), [DIRECT_ACK]);
 }
 
 fn an_append_does_not_count_as_the_copy_of_the_leader<P: MessageNames>() {
