@@ -1,5 +1,6 @@
 //! Any engine, behind a trait object. The world uses only these types, so it is compiled once for all engines.
 
+use std::cell::OnceCell;
 use std::fmt;
 
 use consensus_api::{EngineConfig, EngineName, EngineSet, EngineStatus, Input, LogId, LogIndex, Membership, MonoTime};
@@ -47,7 +48,8 @@ impl EngineKind {
 
 fn recover<P: Protocol>(recovery: Recovery<'_>) -> Result<Box<dyn AnyCore>, ReplicaError> {
     let Recovery { config, founders, log, machine, installed, now } = recovery;
-    Ok(Box::new(replica::recover::<P, _, _>(config, founders, log, machine, installed, now)?))
+    let core = replica::recover::<P, _, _>(config, founders, log, machine, installed, now)?;
+    Ok(Box::new(CoreOf { core, deadline: OnceCell::new() }))
 }
 
 /// The methods of [`Core`] and of its engine.
@@ -61,35 +63,44 @@ pub(crate) trait AnyCore: fmt::Debug + Send {
     fn status(&self) -> EngineStatus;
 }
 
-impl<P: Protocol> AnyCore for Core<P> {
+#[derive(Debug)]
+struct CoreOf<P: Protocol> {
+    core: Core<P>,
+    /// The deadline since the last change of the core. The world asks every node for it after each event of any node.
+    deadline: OnceCell<MonoTime>,
+}
+
+impl<P: Protocol> AnyCore for CoreOf<P> {
     fn step(&mut self, now: MonoTime, input: Input<AnyMessage>) {
-        Core::step(self, now, input.map(unwrap::<P>));
+        self.deadline.take();
+        self.core.step(now, input.map(unwrap::<P>));
     }
 
     fn take(&mut self) -> Actions<AnyMessage> {
+        self.deadline.take();
         let Actions { write, messages, apply, reads, rejected, log_read, snapshots, role, connected_peers } =
-            Core::take(self);
+            self.core.take();
         let messages = messages.into_iter().map(|outgoing| outgoing.map(wrap::<P>)).collect();
         Actions { write, messages, apply, reads, rejected, log_read, snapshots, role, connected_peers }
     }
 
     fn applied(&self) -> LogIndex {
-        Core::applied(self)
+        self.core.applied()
     }
 
     fn has_waiting_reads(&self) -> bool {
-        Core::has_waiting_reads(self)
+        self.core.has_waiting_reads()
     }
 
     fn needs_wall_clock(&self) -> bool {
-        self.engine().needs_wall_clock()
+        self.core.engine().needs_wall_clock()
     }
 
     fn deadline(&self) -> MonoTime {
-        self.engine().deadline()
+        *self.deadline.get_or_init(|| self.core.engine().deadline())
     }
 
     fn status(&self) -> EngineStatus {
-        self.engine().status()
+        self.core.engine().status()
     }
 }
