@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use consensus_api::{MonoTime, NodeId};
+use engine_core::local_reads::LOCAL_READS_HOLD_MS;
 use engine_quepaxa::options::HEDGING_DELAY_US;
 
 use super::run::{Run, RunError, ScheduledAction};
@@ -87,7 +88,9 @@ impl Run {
         let knobs = &self.knobs;
         let step = Duration::from_micros(2 * knobs.links.delay.most_us + knobs.sync.most_us + knobs.local.most_us);
         let fixed_hedging_delay = Duration::from_micros(knobs.options.number(&HEDGING_DELAY_US));
+        // With local reads, a node may apply an entry only after the hold, and a ninth more for a clock that is being corrected.
+        let hold = Duration::from_millis(knobs.options.number(&LOCAL_READS_HOLD_MS)) * 10 / 9;
         // A node may learn of a decision only with the next heartbeat.
-        step * STEPS_MAX + fixed_hedging_delay + self.world.config.timing.heartbeat_interval
+        step * STEPS_MAX + fixed_hedging_delay + hold + self.world.config.timing.heartbeat_interval
     }
 }

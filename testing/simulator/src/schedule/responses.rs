@@ -23,11 +23,14 @@ const LATE_AFTER_TIMEOUTS: u32 = 3;
 const PROBE_EVERY: u32 = 5;
 
 /// A period in which a node must serve one kind of requests.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Obligation {
     since: MonoTime,
     /// The time that the backlog needed, at each check since requests began to wait.
     backlogs: Vec<(MonoTime, Duration)>,
+    /// When the backlog is done that existed when a node first needed a snapshot. A node that lacks a single entry needs one
+    /// as soon as the others have trimmed that entry, which can be after the first estimate.
+    snapshot_done_at: Option<MonoTime>,
     /// The number of leaders in the run at the last check.
     leaders: u64,
 }
@@ -50,15 +53,20 @@ impl Run {
     ) -> Result<bool, RunError> {
         let (now, timeout) = (self.world.now(), self.election_timeout());
         let obligation = self.availability.obligations.remove(&(node, kind));
-        let mut obligation = obligation.unwrap_or(Obligation { since: now, backlogs: Vec::new(), leaders: 0 });
+        let mut obligation = obligation.unwrap_or(Obligation { since: now, ..Obligation::default() });
         let has_new_leader =
             std::mem::replace(&mut obligation.leaders, self.world.checks.leaders()) < obligation.leaders;
         let since = self.waits_since(node, kind).map_or(now, |since| since.max(obligation.since));
         let mut is_late = false;
         if now.since(since) < timeout {
             obligation.backlogs.clear();
+            obligation.snapshot_done_at = None;
         } else {
-            let needed = self.world.backlog_time(&Vec::from_iter(quorum.iter().copied()));
+            let nodes = Vec::from_iter(quorum.iter().copied());
+            let needed = self.world.backlog_time(&nodes);
+            if !self.world.snapshot_time(&nodes).is_zero() {
+                obligation.snapshot_done_at.get_or_insert(now + needed);
+            }
             obligation.backlogs.push((now, needed + self.slow_disks_time()));
             // A new leader gets the waiting commands node by node, so any of them may now precede the oldest.
             if has_new_leader {
@@ -67,7 +75,7 @@ impl Run {
             // A new fault may add work, or slow it down.
             let work_since = since.max(self.availability.faults_changed_at).max(self.busy_since(node, kind));
             let done_at = obligation.backlog_done_at(work_since + timeout);
-            if now >= done_at + self.patience() {
+            if now >= done_at.max(obligation.snapshot_done_at.unwrap_or_default()) + self.patience() {
                 return Err(self.unavailable(node, kind, quorum, now.since(since)));
             }
             let late_at = obligation.backlog_done_at(since.max(self.availability.thawed_at) + timeout)

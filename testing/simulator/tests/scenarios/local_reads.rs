@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use consensus_api::{NodeId, ReadMode};
+use engine_raft::Raft;
 use simulator::schedule::Regional;
 use simulator::world::WallClock;
-use simulator::{Switching, Violation, WorldConfig};
+use simulator::{Case, Switching, Violation, WorldConfig, run_case};
 
 use super::random_schedules::run_with;
 use super::sim::{MessageNames, ONE, Sim, THREE, TWO};
@@ -22,6 +23,7 @@ scenarios! {
         positions_do_not_delay_an_election,
         members_without_reads_exchange_no_positions,
         local_reads_survive_random_faults,
+        the_check_of_the_latency_allows_for_the_hold,
         wrong_clocks_never_damage_the_log,
     }
 }
@@ -150,8 +152,20 @@ fn local_reads_survive_random_faults<P: MessageNames>() {
     assert!(counts.local_reads > 100 && counts.members_changed > 0, "{counts:?}");
 }
 
+/// In this run, the hold is longer than all other parts of the latency's bound together.
+fn the_check_of_the_latency_allows_for_the_hold<P: MessageNames>() {
+    let report = run_case::<P>(&Case { with: Some(Regional::LocalReads), ..Case::of_seed(700_061) });
+    assert!(report.unwrap_or_else(|failure| panic!("{failure}")).availability.latency_windows > 0);
+}
+
 fn wrong_clocks_never_damage_the_log<P: MessageNames>() {
     assert!(run_with::<P>(Regional::WrongClocks, 1..17).members_changed > 0);
+}
+
+/// A write waits at a node that lacks one entry. Only then does the leader trim that entry, and its snapshot meets lossy links.
+#[test]
+fn the_check_of_responses_allows_for_a_snapshot_that_becomes_necessary_later() {
+    run_with::<Raft>(Regional::LocalReads, 712_836..712_837);
 }
 
 #[test]
