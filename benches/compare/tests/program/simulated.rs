@@ -57,10 +57,11 @@ fn every_engine_promotes_a_learner_removes_a_member_and_switches() {
     }
 }
 
+/// The latency of QuePaxa would not show its leader, because the near nodes hedge and commit without it.
 #[test]
 fn the_leadership_leaves_a_far_region_while_the_cluster_is_idle() {
     let workspace = Workspace::new(
-        "subjects = ['raft', 'paxos', 'quepaxa']\n\
+        "subjects = ['raft', 'paxos']\n\
          cases = [{ name = 'at once' }, { name = 'later', idle_ms = 15000 }]\n\
          [defaults]\n\
          leader = 3\nleader_may_move = true\nrate_per_s = 20\nkeys = 1\nclients = 4\nwarmup_ms = 0\nwindow_ms = 1000\n\
@@ -68,7 +69,7 @@ fn the_leadership_leaves_a_far_region_while_the_cluster_is_idle() {
          { name = 'far', nodes = [3], round_trips_ms = [100, 0] }]",
     );
     said(workspace.simulate(1).output().unwrap(), true);
-    for engine in ["raft", "paxos", "quepaxa"] {
+    for engine in ["raft", "paxos"] {
         let [at_once, later] = ["at once", "later"]
             .map(|case| figure(&workspace.experiment(), (engine, &format!("{case}, clients in near")), "put_p50_us"));
         assert!(at_once > 200e3 && later < 20e3, "{engine}: {at_once} and {later} µs");
