@@ -159,6 +159,13 @@ impl Leader {
         self.queue.push_back(value);
     }
 
+    /// Queues a successor's claim before all other values, whose origins send them again in the next epoch. Behind a
+    /// backlog, the claim would keep the leadership at a hung disk or on slow links, which is what causes a backlog.
+    pub(crate) fn enqueue_claim(&mut self, claim: Value) {
+        self.enqueue(claim);
+        self.queue.rotate_right(1);
+    }
+
     /// Queues the commands that are new in this epoch. It drops them if the queue is full; their origin will hedge.
     ///
     /// The queue has capacity for all commands that the members may keep. With less, the leader's own clients could keep

@@ -50,7 +50,7 @@ impl QuePaxaProtocol {
     pub(crate) fn on_claim(&mut self, from: NodeId, boot: u64, progress: Progress) {
         let (claim, is_valid) = (self.claim_of(from, boot), progress.epoch == self.log.epoch());
         if let Some(leader) = self.leader.as_mut().filter(|leader| is_valid && leader.last_value.is_none()) {
-            leader.enqueue(claim);
+            leader.enqueue_claim(claim);
         }
     }
 }
