@@ -56,7 +56,7 @@ impl Run {
         let (now, admin_events) = (self.world.now(), self.world.request_log.admin_events);
         let window = self.availability.windows.remove(&(node, kind));
         // The packets that a slow link has queued may still be arriving, and their sender is followed until then.
-        let is_draining = now < self.availability.faults_changed_at;
+        let is_draining = now < self.availability.faults_changed_at || self.has_old_queue(quorum);
         // A node that returns from a partition may need a snapshot first. The check of the responses bounds that time.
         let is_steady = !is_draining && self.world.snapshot_time(&Vec::from_iter(quorum.iter().copied())).is_zero();
         let Some(mut window) = window.filter(|window| window.admin_events == admin_events && is_steady) else {
@@ -82,6 +82,13 @@ impl Run {
             ))),
             _ => Ok(()),
         }
+    }
+
+    /// Returns whether a link between these nodes has a queue that takes longer than the bound. The links of this check have
+    /// no rate limit, so the queue is that of a slow link which has been repaired, and it still drains at the old rate.
+    fn has_old_queue(&self, nodes: &BTreeSet<NodeId>) -> bool {
+        let limit = self.world.now() + self.latency_max();
+        nodes.iter().any(|from| nodes.iter().any(|to| self.world.network.drains_at(*from, *to) > limit))
     }
 
     fn latency_max(&self) -> Duration {

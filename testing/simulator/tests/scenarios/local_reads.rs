@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use consensus_api::{NodeId, ReadMode};
+use engine_multipaxos::MultiPaxos;
+use engine_quepaxa::QuePaxa;
 use engine_raft::Raft;
 use simulator::schedule::Regional;
 use simulator::world::WallClock;
@@ -166,6 +168,19 @@ fn wrong_clocks_never_damage_the_log<P: MessageNames>() {
 #[test]
 fn the_check_of_responses_allows_for_a_snapshot_that_becomes_necessary_later() {
     run_with::<Raft>(Regional::LocalReads, 712_836..712_837);
+}
+
+/// A link of 5 kB/s is repaired while it has queued the entries of several seconds.
+#[test]
+fn the_check_of_the_latency_waits_for_the_queue_of_a_repaired_link() {
+    run_with::<Raft>(Regional::LocalReads, 714_333..714_334);
+    run_with::<MultiPaxos>(Regional::LocalReads, 714_333..714_334);
+}
+
+/// On slow links, hundreds of commands wait at a leader whose disk hangs.
+#[test]
+fn quepaxa_proposes_the_claim_of_a_successor_before_its_backlog() {
+    run_with::<QuePaxa>(Regional::LocalReads, 714_546..714_547);
 }
 
 #[test]
