@@ -161,7 +161,7 @@ async fn options_are_listed_and_checked_without_a_cluster(engine: &'static str) 
     assert!(file_versions(directory.path()).is_empty());
 }
 
-const LOCAL_READS: [&str; 4] =
+pub(crate) const LOCAL_READS: [&str; 4] =
     ["--engine-option", "local-reads-hold-ms=20", "--engine-option", "local-reads-clock-skew-ms=1"];
 
 async fn direct_acknowledgements_are_refused_together_with_leases(engine: &'static str) {

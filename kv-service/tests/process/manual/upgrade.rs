@@ -9,6 +9,7 @@ use local_cluster::program_at;
 
 use crate::backup::start_restored;
 use crate::cli::{PROGRAM, run};
+use crate::engine_options::LOCAL_READS;
 use crate::harness::{Cluster, wait_for};
 use crate::writers::{self, Journal, Writers};
 
@@ -115,5 +116,47 @@ async fn users_and_etcds_api_work_in_a_cluster_of_both_builds() {
         }
         run(&mut cluster.kv_at(&[1], &["user", "add", "ada"])).ok();
         cluster.assert_same_tables().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the previous build: make test-upgrade"]
+async fn direct_acknowledgements_work_beside_a_voter_of_version_0_1() {
+    for engine in ["raft", "paxos", "quepaxa"] {
+        let mut cluster = Cluster::new(engine, 3, &FLAGS);
+        for id in [1, 2] {
+            cluster.node(id).environment = [("QUORATE_ENGINE_OPTIONS", "direct-acks=true".into())].into();
+        }
+        cluster.node(3).program = previous();
+        cluster.start_all().await;
+        let writers = Writers::start_with_pause(&cluster, Journal::new_all(), Duration::from_millis(10));
+        for leader in 1..=3 {
+            make_leader(&cluster, leader).await;
+            writers.progress(200).await;
+        }
+        writers::check(&cluster, &writers.finish().await).await;
+        assert!(!cluster.log_of(3).contains("message dropped"), "{}", cluster.log_of(3));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the previous build: make test-upgrade"]
+async fn version_0_1_neither_joins_a_cluster_with_local_reads_nor_runs_its_directory() {
+    for engine in ["raft", "paxos", "quepaxa"] {
+        let mut cluster = Cluster::start_with(engine, 1, &LOCAL_READS).await;
+        cluster.http_client(&[1]).put("k", "v").await.unwrap();
+        cluster.flags.clear();
+        cluster.add_joining_node(2, 1, &[]);
+        cluster.node(2).program = previous();
+        run(&mut cluster.command(2, &cluster.data_dir(2))).fails(1, &["local-reads"]);
+        assert_eq!(cluster.wait_until_up(1).await.members.len(), 1);
+
+        cluster.kill(1);
+        cluster.node(1).program = previous();
+        run(&mut cluster.command(1, &cluster.data_dir(1))).fails(1, &["invalid engine options"]);
+        cluster.node(1).program = PROGRAM.into();
+        cluster.run(1);
+        cluster.leader_of(&[1]).await;
+        assert_eq!(cluster.http_client(&[1]).get("k").await.unwrap().as_deref(), Some("v"));
     }
 }
