@@ -258,8 +258,6 @@ impl MultiPaxosProtocol {
 
     /// Requests the slots that a peer knows to be chosen, from an earlier leader, while the quorum that elected this leader
     /// did not. The peer does not accept them again, so without the other voters this node can only learn them from it.
-    ///
-    /// Count the peer's reply first. With direct acknowledgements, a reply often reports the slots that it accepts as chosen.
     fn learn_from_peer(&mut self, from: NodeId, chosen_through: LogIndex) {
         if chosen_through > self.log.chosen_through() && !self.is_catching_up() {
             self.request_chosen(from, chosen_through);
