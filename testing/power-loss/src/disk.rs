@@ -206,7 +206,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Checks that no synced bytes were overwritten. The check is impossible after a failed sync, which leaves zeros.
+    /// Checks that no synced bytes but padding were overwritten. The check is impossible after a failed sync, which leaves zeros.
     fn check_append_only(&self) -> io::Result<()> {
         if self.shadow.has_sync_failed() {
             return Ok(());
@@ -214,7 +214,7 @@ impl Disk {
         for inode in self.shadow.pinned()? {
             let live = fs::read(self.shadow.live(inode))?;
             let durable = read_if_exists(&self.shadow.durable(inode))?;
-            let common = live.len().min(durable.len());
+            let common = live.len().min(self.shadow.final_bytes(inode)? as usize);
             assert!(live[..common] == durable[..common], "inode {inode} was synced and then overwritten in place");
         }
         Ok(())
@@ -267,8 +267,14 @@ impl Rebuild<'_> {
         let mut bytes = read_if_exists(&self.shadow.durable(inode))?;
         if let UnsyncedData::Torn(seed) = self.unsynced {
             let live = fs::read(self.shadow.live(inode))?;
-            if live.len() > bytes.len() {
-                tear(&mut bytes, &live, &mut Rng(seed ^ inode));
+            let (durable_length, synced) = (bytes.len(), self.shadow.final_bytes(inode)? as usize);
+            // A short write into long padding must be torn as often as any other write.
+            let written = live.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+            let written = if live.len() > durable_length && synced == durable_length { live.len() } else { written };
+            if written > synced {
+                bytes.truncate(synced);
+                tear(&mut bytes, &live[..written], &mut Rng(seed ^ inode));
+                bytes.resize(bytes.len().max(durable_length), 0);
             }
         }
         Ok(bytes)

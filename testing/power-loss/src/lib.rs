@@ -36,8 +36,8 @@
 //!
 //! # Limits
 //!
-//! * Files must be written sequentially, as RocksDB does. [`Disk::lose_power`] panics if synced bytes were overwritten
-//!   in place, because two versions of them would have to be kept.
+//! * Files must be written sequentially, as RocksDB does. Zeros at the end of a file are *padding*, which later writes
+//!   may replace. [`Disk::lose_power`] panics if other synced bytes were overwritten in place.
 //! * Unsynced names never survive, although a real disk may keep some of them. With `Torn` some unsynced bytes do.
 //! * Files that were open without a name are lost, as after a real failure. Directories must not be removed while a
 //!   process runs. Symbolic links, sockets and devices below the root are errors.

@@ -4,11 +4,12 @@
 //! ```text
 //!   17.live      a hard link to the file with inode 17, so that the inode is not reused
 //!   17.durable   its synced bytes
+//!   17.lost      the offset up to which a failed sync has lost its bytes
 //!   12.names     the names in the directory with inode 12 when it was last synced
 //! ```
 //!
-//! A kill may interrupt any step. Bytes are only appended, so an interrupted append looks like a torn write whose sync
-//! never returned. Lists of names are replaced atomically by a rename.
+//! A kill may interrupt any step. Bytes are only appended or replace padding, so an interrupted step looks like a torn
+//! write whose sync never returned. Lists of names are replaced atomically by a rename.
 
 use std::ffi::{CString, OsString};
 use std::fs::{self, File, OpenOptions};
@@ -98,19 +99,18 @@ impl Shadow {
     /// Records that the first `length` bytes of a pinned file are durable.
     pub(crate) fn set_durable_bytes(&self, inode: Inode, length: u64) -> io::Result<()> {
         let live = File::open(self.live(inode))?;
-        let durable = OpenOptions::new().create(true).append(true).open(self.durable(inode))?;
-        let mut done = durable.metadata()?.len();
+        let durable = OpenOptions::new().create(true).truncate(false).write(true).open(self.durable(inode))?;
         let current = live.metadata()?.len();
-        if current < done {
+        if current < durable.metadata()?.len() {
             durable.set_len(current)?;
-            done = current;
         }
+        let mut done = self.final_bytes(inode)?;
         let mut buffer = Vec::new();
         while done < length.min(current) {
             let bytes = COPY_BYTES.min(length.min(current) - done);
             buffer.resize(usize::try_from(bytes).map_err(io::Error::other)?, 0);
             live.read_exact_at(&mut buffer, done)?;
-            io::Write::write_all(&mut &durable, &buffer)?;
+            durable.write_all_at(&buffer, done)?;
             done += bytes;
         }
         Ok(())
@@ -119,7 +119,22 @@ impl Shadow {
     /// Records that the bytes below `length` that are not durable yet are lost. They become zeros.
     pub(crate) fn lose_bytes(&self, inode: Inode, length: u64) -> io::Result<()> {
         let durable = OpenOptions::new().create(true).append(true).open(self.durable(inode))?;
-        if durable.metadata()?.len() < length { durable.set_len(length) } else { Ok(()) }
+        if durable.metadata()?.len() < length {
+            durable.set_len(length)?;
+        }
+        let lost_end = length.min(unpadded_length(&File::open(self.live(inode))?)?);
+        self.replace_flag(&format!("{inode}.lost"), lost_end.to_string().as_bytes())
+    }
+
+    /// Returns how many bytes at the start of a file no later sync changes. The durable bytes after them are padding.
+    pub(crate) fn final_bytes(&self, inode: Inode) -> io::Result<u64> {
+        let durable = match File::open(self.durable(inode)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
+            durable => durable?,
+        };
+        let lost = fs::read_to_string(self.directory.join(format!("{inode}.lost"))).ok();
+        let lost_end = lost.and_then(|text| text.parse().ok()).unwrap_or(0);
+        Ok(unpadded_length(&durable)?.max(lost_end).min(durable.metadata()?.len()))
     }
 
     /// Lists a directory, and pins the files in it.
@@ -279,6 +294,21 @@ impl Shadow {
         fs::write(&written, content)?;
         fs::rename(written, self.directory.join(flag))
     }
+}
+
+/// Returns the length of a file without the zeros at its end.
+fn unpadded_length(file: &File) -> io::Result<u64> {
+    let (mut end, mut buffer, zeros) = (file.metadata()?.len(), [0; 4096], [0; 4096]);
+    while end > 0 {
+        // The cast is exact: at most the length of the buffer.
+        let block = &mut buffer[..end.min(4096) as usize];
+        end -= block.len() as u64;
+        file.read_exact_at(block, end)?;
+        if *block != zeros[..block.len()] {
+            return Ok(end + block.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1) as u64);
+        }
+    }
+    Ok(0)
 }
 
 fn unexpected(what: &(impl std::fmt::Debug + ?Sized), is: &str) -> io::Error {

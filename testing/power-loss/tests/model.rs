@@ -149,6 +149,22 @@ fn overwriting_synced_bytes_is_an_error() {
     test.lose_power();
 }
 
+/// Returns a script that overwrites a part of the file `a`.
+fn overwrite(offset: usize, text: &str) -> String {
+    format!("printf {text} | dd of=a bs=1 seek={offset} conv=notrunc status=none")
+}
+
+#[test]
+fn bytes_that_replace_padding_are_durable_only_after_a_successful_sync() {
+    let test = TestDisk::new();
+    test.run("printf one > a; truncate -s 14 a; sync a; sync .");
+    test.disk.fail_next_sync().unwrap();
+    assert!(!test.try_run(&format!("{}; sync a", overwrite(3, "two"))).status.success());
+    test.run(&format!("{}; sync a; {}", overwrite(6, "six"), overwrite(9, "ten")));
+    test.lose_power();
+    test.assert_files(&[("a", "one\0\0\0six\0\0\0\0\0")]);
+}
+
 #[test]
 #[should_panic(expected = "no process ran")]
 fn a_power_failure_without_a_process_is_an_error() {
