@@ -21,7 +21,7 @@ mod listing;
 mod remover;
 
 use std::fs::{self, File};
-use std::io::{self, Seek, SeekFrom};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -35,7 +35,7 @@ use self::remover::Remover;
 use crate::directory;
 use crate::error::StorageError;
 use crate::files;
-use crate::record::{LOCATED_BYTES_MIN, Locator};
+use crate::record::Locator;
 use crate::wal;
 
 /// Bounds on the large records of a batch or of a file.
@@ -90,9 +90,9 @@ pub(crate) struct Archive {
     log: PathBuf,
     /// Sorted by name.
     files: Mutex<Vec<ArchivedFile>>,
-    /// The last of the files, if this run has linked it. It is locked from before a batch with large records is written
-    /// until `files` covers the batch.
-    linked: Mutex<Option<File>>,
+    /// The number of the last of the files, if this run has linked it. It is locked from before a batch with large
+    /// records is written until `files` covers the batch.
+    linked: Mutex<Option<u64>>,
     /// Increases whenever files are removed from `files`.
     removals: AtomicU64,
     remover: Remover,
@@ -146,32 +146,24 @@ impl Archive {
         self.files.lock().is_empty()
     }
 
-    /// Calls `write`, which must write one batch with these large records, and keeps the file that receives the batch.
-    /// Returns the directory that the caller must sync, if it has a new link.
+    /// Calls `write`, which must write one batch with these large records and return the number of its file, and keeps
+    /// that file. Returns the directory that the caller must sync, if it has a new link.
     pub(crate) fn retain(
         &self,
         located: Located,
-        write: impl FnOnce() -> Result<(), StorageError>,
+        write: impl FnOnce() -> Result<u64, StorageError>,
     ) -> Result<Option<PathBuf>, StorageError> {
         let mut linked = self.linked.lock();
-        let before = self.length(linked.as_mut())?;
-        write()?;
-        // RocksDB does not report that it has begun another file.
-        let is_new = self.length(linked.as_mut())? < before + LOCATED_BYTES_MIN as u64;
+        let is_new = Some(write()?) != *linked;
         if is_new {
             let file = listing::link_newest(&self.log, located.last_batch)?;
-            *linked = Some(File::open(&file.path).map_err(StorageError::io("open", &file.path))?);
+            *linked = Some(file.name.number);
             self.files.lock().push(file);
         }
         if let Some(file) = self.files.lock().last_mut() {
             located.add_to(&mut file.located);
         }
         Ok(is_new.then(|| listing::directory(&self.log)))
-    }
-
-    fn length(&self, file: Option<&mut File>) -> Result<u64, StorageError> {
-        let length = file.map_or(Ok(0), |file| file.seek(SeekFrom::End(0)));
-        length.map_err(|error| StorageError::io("measure the write-ahead log in", &self.log)(error))
     }
 
     /// Calls `read`, which finds locators in the database and reads their records. Repeats the call if it fails while

@@ -41,6 +41,8 @@ pub(crate) struct Database {
     writer: Mutex<Writer>,
     /// A manual flush holds this lock, and so does each batch that may add records to the archive or syncs its file itself.
     manual_flush: Mutex<WalSync>,
+    /// The latest [`WalSync::end`], for the scrub. If the scrub locked `manual_flush`, a batch would take it for a flush.
+    wal_end: Mutex<Option<(u64, usize)>>,
 }
 
 struct Writer {
@@ -85,7 +87,17 @@ impl Database {
             Writer { synced: last.number, last, unsealed: false, failed: false, buffer: Vec::with_capacity(4096) };
         let (last_synced, writer) = (LastSynced::create(path), Mutex::new(writer));
         let (counter, manual_flush) = (LogCounter::default(), Mutex::new(WalSync::new(path)));
-        Ok(Database { db, archive, sync, counter, last_run: None, last_synced, writer, manual_flush })
+        Ok(Database {
+            db,
+            archive,
+            sync,
+            counter,
+            last_run: None,
+            last_synced,
+            writer,
+            manual_flush,
+            wal_end: Mutex::default(),
+        })
     }
 
     /// Enables compactions in the background. Call it once the manifest's length is
@@ -122,24 +134,34 @@ impl Database {
     /// Reads the write-ahead log in `path`. If it is damaged, flushes the write buffers, which have the same batches, so
     /// that the next start does not need it.
     pub(crate) fn replace_damaged_wal(&self, path: &Path) -> Result<(), StorageError> {
-        let failed = || StorageError::io("read the write-ahead log in", path);
-        let between_batches = self.writer.lock();
-        // A flush may have deleted a file since it was listed.
-        let opened = wal::files(path).map_err(failed())?.into_iter().filter_map(|file| File::open(file).ok());
-        let files = Vec::from_iter(opened.filter_map(|file| Some((file.metadata().ok()?.len(), file))));
-        drop(between_batches);
-        for (length, file) in files {
-            if !crate::manifest_repair::is_intact(file, length).map_err(failed())? {
-                tracing::warn!("the write-ahead log is damaged, and is replaced from memory; check the disk");
-                let _flushing = self.allow_flushes();
-                let families = Vec::from_iter(self.db.cf_handle(settings::DEFAULT).into_iter().chain([self.entries()]));
-                return self
-                    .db
-                    .flush_cfs_opt(&families, &Default::default())
-                    .map_err(StorageError::rocks("flush the log"));
+        let is_intact = || self.is_wal_intact(path).map_err(StorageError::io("read the write-ahead log in", path));
+        // A batch that is being written looks like damage, so a failure is confirmed between two batches.
+        let confirm = || {
+            let _between_batches = self.writer.lock();
+            is_intact()
+        };
+        if is_intact()? || confirm()? {
+            return Ok(());
+        }
+        tracing::warn!("the write-ahead log is damaged, and is replaced from memory; check the disk");
+        let _flushing = self.allow_flushes();
+        let families = Vec::from_iter(self.db.cf_handle(settings::DEFAULT).into_iter().chain([self.entries()]));
+        self.db.flush_cfs_opt(&families, &Default::default()).map_err(StorageError::rocks("flush the log"))
+    }
+
+    /// Returns whether the files of the write-ahead log have only intact records and padding, and no padding in place of
+    /// the last batches.
+    fn is_wal_intact(&self, path: &Path) -> std::io::Result<bool> {
+        let end = *self.wal_end.lock();
+        for (number, path) in wal::numbered_files(path)? {
+            // A flush may have deleted the file since it was listed.
+            let Ok(file) = File::open(path) else { continue };
+            let written = end.filter(|(current, _)| *current == number).map_or(0, |(_, end)| end);
+            if crate::manifest_repair::intact_length(file)?.is_none_or(|length| length < written) {
+                return Ok(false);
             }
         }
-        Ok(())
+        Ok(true)
     }
 
     pub(crate) fn is_synced(&self) -> bool {
@@ -198,10 +220,8 @@ impl Database {
         batch.put(BATCH_KEY, &mark)?;
         fill(&mut batch)?;
         let sync = self.sync || durability == Durability::Synced;
-        // Without the option, earlier files may be unsynced, which only RocksDB knows.
-        let wal = no_flush.as_deref_mut().filter(|_| self.sync);
         let has_located = batch.located.is_some();
-        let written = self.write(batch, sync, wal);
+        let written = self.write(batch, sync, no_flush.as_deref_mut());
         if written.is_err() && has_located {
             self.keep_files();
         }
@@ -216,18 +236,23 @@ impl Database {
         Ok(())
     }
 
-    /// Writes a batch. If it must be synced, `wal` does that, or else RocksDB.
+    /// Writes a batch, and syncs it if `sync` is set. `wal` is `None` during a manual flush.
     fn write(&self, batch: Batch<'_>, sync: bool, wal: Option<&mut WalSync>) -> Result<(), StorageError> {
-        let mut options = WriteOptions::default();
-        options.set_sync(sync && wal.is_none());
+        let (number, bytes, mut options) = (batch.number, batch.batch.size_in_bytes(), WriteOptions::default());
+        // Without the option, earlier files may be unsynced, which only RocksDB knows.
+        let syncs_itself = self.sync && wal.is_some();
+        options.set_sync(sync && !syncs_itself);
         let write = || self.db.write_opt(batch.batch, &options).map_err(StorageError::rocks("write to the log"));
+        let Some(wal) = wal else { return write() };
+        let write = || write().and_then(|()| wal.follow(number, bytes));
         let linked_in = match batch.located {
             Some(located) => self.archive.retain(located, write)?,
-            None => write().map(|()| None)?,
+            None => write().map(|_| None)?,
         };
-        match wal {
-            Some(wal) => wal.sync(linked_in.as_deref()),
-            None => linked_in.as_deref().map_or(Ok(()), crate::files::sync_directory),
+        *self.wal_end.lock() = wal.end();
+        match syncs_itself {
+            true => wal.sync(linked_in.as_deref()),
+            false => linked_in.as_deref().map_or(Ok(()), crate::files::sync_directory),
         }
     }
 

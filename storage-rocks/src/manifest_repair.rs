@@ -106,17 +106,21 @@ pub(crate) fn check(directory: &Path, record: Option<&Path>) -> Result<(), Stora
     Err(StorageError::DamagedManifest { path: directory.join(last.map_or("CURRENT".to_owned(), |(name, _)| name)) })
 }
 
-/// Returns whether the first `length` bytes of a file in this format are intact records.
-pub(crate) fn is_intact(mut file: File, mut length: u64) -> std::io::Result<bool> {
-    let mut block = Vec::new();
-    while length > 0 {
+/// Returns the length of the records of a file in this format, or `None` unless they are intact and only zeros follow.
+pub(crate) fn intact_length(mut file: File) -> std::io::Result<Option<usize>> {
+    let (mut block, mut offset, mut length) = (Vec::new(), 0, 0);
+    loop {
         block.clear();
-        length -= file.by_ref().take(length.min(BLOCK_BYTES as u64)).read_to_end(&mut block)? as u64;
-        if block.is_empty() || intact_bytes(&block).1 < block.len() {
-            return Ok(false);
+        if file.by_ref().take(BLOCK_BYTES as u64).read_to_end(&mut block)? == 0 {
+            return Ok(Some(length));
         }
+        let intact = intact_bytes(&block).1;
+        let follows_zeros = intact > 0 && length < offset;
+        if follows_zeros || block[intact..].iter().any(|byte| *byte != 0) {
+            return Ok(None);
+        }
+        (offset, length) = (offset + block.len(), length + intact);
     }
-    Ok(true)
 }
 
 /// Returns the name that belongs in the file `CURRENT` if that file is lost, and the recorded manifest is the only one.

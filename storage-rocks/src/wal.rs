@@ -174,14 +174,36 @@ pub(crate) fn follow(
     }
 }
 
+/// Returns the file's offset of the byte at `offset` within the record that begins at `start`.
+fn position(start: usize, offset: usize) -> usize {
+    // A record fills each block but its last, so each further block has exactly one header before the record's bytes.
+    let (before, per_block) = (start % BLOCK_BYTES + offset, BLOCK_BYTES - HEADER_BYTES);
+    (start / BLOCK_BYTES + before / per_block) * BLOCK_BYTES + HEADER_BYTES + before % per_block
+}
+
+/// Returns where a record begins if the previous record ends at `end`. RocksDB skips a block's rest if no header fits.
+fn start_after(end: usize) -> usize {
+    if BLOCK_BYTES - end % BLOCK_BYTES < HEADER_BYTES { end.next_multiple_of(BLOCK_BYTES) } else { end }
+}
+
+/// Returns the end of a batch of `batch_bytes` that follows the record which ends at `previous_end`.
+pub(crate) fn record_end(previous_end: usize, batch_bytes: usize) -> usize {
+    position(start_after(previous_end), batch_bytes - 1) + 1
+}
+
+/// Returns the number of the batch of `batch_bytes` that follows the record which ends at `previous_end`, or `None` if
+/// the file has no batch there.
+pub(crate) fn batch_at(file: &fs::File, previous_end: usize, batch_bytes: usize) -> io::Result<Option<u64>> {
+    match read_part(file, start_after(previous_end), 0, batch_bytes.min(HEAD_BYTES_MAX)) {
+        Ok(head) => Ok(head.get(BATCH_HEADER_BYTES..).and_then(parse_mark).map(|mark| mark.number)),
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
 /// Reads `length` bytes at `offset` within the record that begins at the file's offset `start`. Checks no checksum.
 pub(crate) fn read_part(file: &fs::File, start: usize, offset: usize, length: usize) -> io::Result<Vec<u8>> {
-    // A record fills each block but its last, so each further block has exactly one header before the record's bytes.
-    let position = |offset: usize| {
-        let (before, per_block) = (start % BLOCK_BYTES + offset, BLOCK_BYTES - HEADER_BYTES);
-        (start / BLOCK_BYTES + before / per_block) * BLOCK_BYTES + HEADER_BYTES + before % per_block
-    };
-    let (first, last) = (position(offset), position(offset + length.saturating_sub(1)));
+    let (first, last) = (position(start, offset), position(start, offset + length.saturating_sub(1)));
     let mut bytes = vec![0_u8; last + 1 - first];
     file.read_exact_at(&mut bytes, first as u64)?;
     let in_first_block = BLOCK_BYTES - first % BLOCK_BYTES;

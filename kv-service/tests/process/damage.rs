@@ -21,14 +21,21 @@ pub enum Damage {
 
 impl Damage {
     pub fn apply(self, path: &Path) {
-        let bytes = fs::metadata(path).unwrap().len();
+        let (bytes, padding) = length_and_padding(path);
         match self {
             Damage::Missing => fs::remove_file(path).unwrap(),
             Damage::Short => fs::File::options().write(true).open(path).unwrap().set_len(bytes / 2).unwrap(),
             // Near the start, which belongs to the first records of a large file.
-            Damage::FlippedBit => flip_bit(path, bytes - (bytes / 2).min(100)),
+            Damage::FlippedBit => flip_bit(path, padding + bytes - (bytes / 2).min(100)),
         }
     }
+}
+
+/// Returns the length of a file's content, and the number of zeros that follow it if the file is a write-ahead log.
+pub fn length_and_padding(path: &Path) -> (u64, u64) {
+    let (bytes, is_wal) = (fs::read(path).unwrap(), path.extension().is_some_and(|extension| extension == "log"));
+    let padding = bytes.iter().rev().take_while(|byte| is_wal && **byte == 0).count();
+    ((bytes.len() - padding) as u64, padding as u64)
 }
 
 /// Returns a value that is large enough for a value file.

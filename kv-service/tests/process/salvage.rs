@@ -8,7 +8,7 @@ use consensus_api::SeededRandom;
 
 use crate::backup::start_restored;
 use crate::cli::{Ended, program, run};
-use crate::damage::{Damage, file_of};
+use crate::damage::{Damage, file_of, length_and_padding};
 use crate::harness::{Cluster, QUICK_ELECTIONS, wait_for};
 use crate::observe::data_files;
 use crate::quota::gauge;
@@ -147,7 +147,8 @@ async fn the_entries_after_a_damaged_block_are_kept(engine: &'static str) {
     }
     cluster.kill(1);
     let file = file_of(&cluster, 1, "log", ".log");
-    flip_bit(&file, fs::metadata(&file).unwrap().len() / 4 * 3);
+    let (bytes, padding) = length_and_padding(&file);
+    flip_bit(&file, padding + bytes / 4 * 3);
     let report = salvage(&cluster, &[1]).ok();
     let missing = missing_keys(&cluster, engine, &keys).await;
     assert!((1..=32_768 / 900).contains(&missing.len()), "{missing:?} {report}");

@@ -22,7 +22,7 @@ impl BatchIndexes {
         let mut index = known.map(|(_, index)| index).unwrap_or_default();
         // The newest file grows.
         if index.last_batch() < batch {
-            index.extend(file)?;
+            index.extend(file, batch)?;
         }
         let start = index.starts.binary_search_by_key(&batch, |(number, _)| *number).ok().map(|at| index.starts[at].1);
         self.0.push_front((name, index));
@@ -35,8 +35,6 @@ impl BatchIndexes {
 struct BatchIndex {
     /// The number and the offset of each batch, ascending.
     starts: Vec<(u64, usize)>,
-    /// The offset after the last of these batches.
-    end: usize,
 }
 
 impl BatchIndex {
@@ -44,13 +42,19 @@ impl BatchIndex {
         self.starts.last().map_or(0, |(number, _)| *number)
     }
 
-    fn extend(&mut self, mut file: &File) -> io::Result<()> {
-        let from = self.end;
+    /// Indexes further batches. The batch `written` is complete, and later batches may arrive meanwhile.
+    fn extend(&mut self, mut file: &File, written: u64) -> io::Result<()> {
+        // The end of the last batch is not reliable, because its header may have been read while it was written.
+        let from = self.starts.last().map_or(0, |(_, start)| *start);
         file.seek(SeekFrom::Start(from as u64))?;
         wal::follow(file, from, |mark, record| {
-            if mark.number > self.last_batch() {
+            let last = self.last_batch();
+            // A block was read while it was still padding. The next call reads it again.
+            if last >= written && mark.number > last + 1 {
+                return ControlFlow::Break(());
+            }
+            if mark.number > last {
                 self.starts.push((mark.number, record.start));
-                self.end = record.end;
             }
             ControlFlow::Continue(())
         })

@@ -86,8 +86,20 @@ pub(crate) fn files_of(directory: &Path, extension: &str) -> Vec<PathBuf> {
     files
 }
 
+/// Returns the length of a file, without the padding of a write-ahead log.
 pub(crate) fn length(path: &Path) -> u64 {
-    fs::metadata(path).unwrap().len()
+    if path.extension().is_none_or(|extension| extension != "log") {
+        return fs::metadata(path).unwrap().len();
+    }
+    let (bytes, mut end) = (fs::read(path).unwrap(), 0_usize);
+    loop {
+        // A header has 7 bytes, and lies within a block of 32 KiB.
+        let start = if end % 32_768 > 32_768 - 7 { end.next_multiple_of(32_768) } else { end };
+        match bytes.get(start..start + 7) {
+            Some(&[.., low, high, kind]) if kind != 0 => end = start + 7 + usize::from(u16::from_le_bytes([low, high])),
+            _ => return end.min(bytes.len()) as u64,
+        }
+    }
 }
 
 /// Truncates a file to `at` bytes.

@@ -99,6 +99,21 @@ fn a_missing_synced_batch_is_detected_at_every_start() {
 }
 
 #[test]
+fn a_last_batch_that_has_replaced_only_a_part_of_the_padding_is_removed() {
+    let tears: [Damage; 3] = [
+        |wal, ends| wal[ends[1]..].fill(0),
+        |wal, ends| wal[ends[1] + 30..].fill(0),
+        |wal, ends| wal[ends[1]..ends[1] + 30].fill(0),
+    ];
+    for (number, tear) in tears.into_iter().enumerate() {
+        let (disk, ends) = log_of(3, false);
+        assert!(fs::read(disk.wal()).unwrap().len() > ends[2] + 4096, "the file has padding");
+        edit(&disk.wal(), |wal| tear(wal, &ends));
+        assert_eq!(disk.open_log().unwrap().recover(NO_LIMIT).unwrap().tail.len(), 2, "tear {number}");
+    }
+}
+
+#[test]
 fn a_write_ahead_log_that_is_cut_short_after_a_clean_stop_is_detected() {
     let (disk, ends) = log_of(5, true);
     edit(&disk.wal(), |wal| wal.truncate(ends[1]));

@@ -72,6 +72,24 @@ fn the_scrub_finds_a_write_ahead_log_that_was_removed_or_emptied() {
 }
 
 #[test]
+fn the_scrub_accepts_padding_but_replaces_a_write_ahead_log_whose_last_batches_are_zeros() {
+    let disk = Disk::default();
+    let store = disk.open_store().unwrap();
+    let scrub = || {
+        let mut pass = store.begin_scrub();
+        while matches!(pass.step(&store).unwrap(), ScrubStep::Read(_)) {}
+    };
+    let (wal, before) = (disk.wal(), length(&disk.wal()));
+    (1..=5).for_each(|index| store.log().write(&[put(index, [entry(index, 1, "x")])]).unwrap());
+    scrub();
+    assert_eq!(disk.wal(), wal);
+    let padded = fs::metadata(&wal).unwrap().len();
+    [before, padded].into_iter().for_each(|bytes| truncate(&wal, bytes));
+    scrub();
+    assert_ne!(disk.wal(), wal);
+}
+
+#[test]
 fn the_empty_write_ahead_log_after_a_compaction_is_no_damage() {
     let disk = Disk::default();
     let store = disk.open_store().unwrap();
