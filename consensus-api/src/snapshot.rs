@@ -95,6 +95,19 @@ pub trait SnapshotStore: Send + Sync + 'static {
     /// [in transfer](Self::set_in_transfer), and removes the rest.
     fn take(&self) -> Result<Arc<SnapshotManifest>, StoreError>;
 
+    /// Works like [`take`](Self::take), for a snapshot that is taken only so that the log can be trimmed. The store may
+    /// leave the work that only a peer needs to [`portable`](Self::portable). The default calls `take`.
+    fn take_local(&self) -> Result<Arc<SnapshotManifest>, StoreError> {
+        self.take()
+    }
+
+    /// Returns the manifest with which a stored snapshot leaves this node. Only its id and its checksums may differ, and
+    /// the snapshot is still [read](Self::read) by its stored id. This may take as long as reading the snapshot. The
+    /// default returns the stored manifest.
+    fn portable(&self, snapshot: &Arc<SnapshotManifest>) -> Result<Arc<SnapshotManifest>, StoreError> {
+        Ok(snapshot.clone())
+    }
+
     /// Names the snapshots that are being sent, in place of those named before. Newer snapshots do not evict them: if
     /// snapshots were replaced faster than a peer receives them, the peer would never get a complete snapshot. The list
     /// need not survive a restart.

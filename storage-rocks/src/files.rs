@@ -8,6 +8,7 @@ use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use consensus_api::codec;
 use nix::errno::Errno;
@@ -108,6 +109,20 @@ pub(crate) fn remove(path: &Path) -> Result<(), StorageError> {
 pub(crate) fn discard(path: &Path) {
     if let Err(error) = remove(path) {
         tracing::warn!(%error, path = %path.display(), "cannot remove a path; the next start tries again");
+    }
+}
+
+/// Calls `free` for each file, and leaves the disk to others for four fifths of the time. The pauses take at most two
+/// seconds in total. A file system that discards freed blocks delays every sync meanwhile: by 0.2 s for 256 MiB on ext4.
+pub(crate) fn free_slowly<F>(files: Vec<F>, mut free: impl FnMut(F)) {
+    let mut pauses_left = Duration::from_secs(2);
+    let mut pause = Duration::ZERO;
+    for file in files {
+        std::thread::sleep(pause);
+        let began = Instant::now();
+        free(file);
+        pause = pauses_left.min(4 * began.elapsed());
+        pauses_left -= pause;
     }
 }
 

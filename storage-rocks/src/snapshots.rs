@@ -13,9 +13,11 @@
 mod archive;
 mod background_io;
 mod check;
+mod checksum;
 mod damaged;
 mod incoming;
 mod manifest;
+mod portable;
 mod retained;
 mod source_damage;
 
@@ -37,6 +39,7 @@ pub use archive::{ExportOrigin, check_export, read_export_origin};
 pub(crate) use check::SnapshotCheck;
 pub(crate) use damaged::DamagedFiles;
 pub(crate) use manifest::check_applied;
+pub(crate) use portable::Conversions;
 pub(crate) use retained::{RetainedSnapshots, SNAPSHOTS, has_snapshot_name, list, load};
 
 use crate::database::check_background;
@@ -45,6 +48,7 @@ use crate::files;
 use crate::generations::{Generation, Generations};
 use crate::log::RocksLog;
 use crate::tables::RocksTables;
+use checksum::Algorithm;
 use incoming::Incoming;
 
 /// The directory of the snapshot that is being taken. RocksDB builds it in `taking.tmp`. The next start removes what a
@@ -62,6 +66,7 @@ pub struct RocksSnapshots {
     pub(crate) generations: Generations,
     pub(crate) retained: RetainedSnapshots,
     pub(crate) damaged: DamagedFiles,
+    pub(crate) conversions: Conversions,
     pub(crate) tables: Arc<RocksTables>,
     pub(crate) log: Arc<RocksLog>,
     pub(crate) taking: Mutex<()>,
@@ -76,7 +81,8 @@ pub struct RocksSnapshots {
 impl RocksSnapshots {
     /// Writes a snapshot to `out` as one file, verifying it along the way. The file is completed only after every
     /// record of the snapshot was read, because the checksums of its files do not show damage that is older than the
-    /// snapshot. Newer snapshots do not evict it during the export.
+    /// snapshot. Newer snapshots do not evict it during the export. The file has the snapshot's
+    /// [portable](SnapshotStore::portable) manifest.
     ///
     /// # Errors
     /// Returns [`StorageError::MissingSnapshot`] if the snapshot does not exist, [`StorageError::DamagedSnapshot`] if
@@ -112,7 +118,7 @@ impl RocksSnapshots {
         let tables = Generation::open_to_read(&self.retained.path_of(id), &names).map_err(unreadable)?;
         tables.check_files().map_err(unreadable)?;
         let mut records = tables.cursor();
-        archive::write_header(cluster, &pin.snapshot, out)?;
+        archive::write_header(cluster, &*self.portable_manifest(id)?, out)?;
         let mut offset = 0;
         while offset < pin.snapshot.bytes() {
             let bytes = self.read(id, offset, EXPORT_BYTES)?.ok_or_else(missing)?;
@@ -160,6 +166,14 @@ impl RocksSnapshots {
         self.mark_tables_with_damaged_file();
     }
 
+    /// Deletes a stored snapshot if this error shows that it is damaged.
+    fn discard_if_damaged(&self, id: SnapshotId, error: &StorageError) {
+        if let Some(kept) = self.retained.find(id).filter(|_| matches!(error, StorageError::DamagedSnapshot { .. })) {
+            tracing::error!(%error, "a snapshot was damaged on the disk");
+            self.discard_damaged(&kept);
+        }
+    }
+
     /// Deletes all snapshots.
     pub(crate) fn discard_all(&self) {
         self.retained.list().iter().for_each(|snapshot| self.retained.discard(snapshot.id));
@@ -191,8 +205,16 @@ impl RocksSnapshots {
         self.read_applied(&*self.tables.view(), "this node")
     }
 
-    /// Takes a snapshot, unless the newest snapshot is up to date.
-    fn take_unless_current(&self) -> Result<Arc<SnapshotManifest>, StorageError> {
+    /// Takes a snapshot, and counts a failure.
+    fn take_with(&self, algorithm: Algorithm) -> Result<Arc<SnapshotManifest>, StoreError> {
+        let taken = self.take_unless_current(algorithm);
+        let has_failed = taken.as_ref().is_err_and(|error| !matches!(error, StorageError::NoMembers));
+        self.failed.fetch_add(has_failed.into(), Ordering::Relaxed);
+        Ok(taken?)
+    }
+
+    /// Takes a snapshot, unless the newest snapshot is up to date. With SHA-256, the snapshot is portable.
+    fn take_unless_current(&self, algorithm: Algorithm) -> Result<Arc<SnapshotManifest>, StorageError> {
         let _lock = self.taking.lock();
         let retained = &self.retained;
         if self.needs_check.swap(false, Ordering::AcqRel) {
@@ -206,6 +228,7 @@ impl RocksSnapshots {
             return Err(StorageError::NoMembers);
         }
         if let Some(newest) = retained.list().into_iter().next().filter(|newest| newest.position == applied.position)
+            && (algorithm == Algorithm::Xxh3 || checksum::is_portable(&newest.files))
             && self.has_all_writes(newest.id, &live)
         {
             return Ok(newest);
@@ -214,7 +237,7 @@ impl RocksSnapshots {
         // RocksDB refuses a checkpoint while the directory of a failed one exists.
         files::remove(&taking.with_extension("tmp"))?;
         files::remove(&taking)?;
-        let taken = self.create_checkpoint(&taking, &live).map_err(|error| live.note_damage(error));
+        let taken = self.create_checkpoint(&taking, &live, algorithm).map_err(|error| live.note_damage(error));
         taken.and_then(|manifest| retained.keep(&taking, manifest)).inspect_err(|_| files::discard(&taking))
     }
 
@@ -226,7 +249,12 @@ impl RocksSnapshots {
     }
 
     /// Takes a snapshot of `live` in the directory `taking`.
-    fn create_checkpoint(&self, taking: &Path, live: &Generation) -> Result<SnapshotManifest, StorageError> {
+    fn create_checkpoint(
+        &self,
+        taking: &Path,
+        live: &Generation,
+        algorithm: Algorithm,
+    ) -> Result<SnapshotManifest, StorageError> {
         // Check the free space first, because a failed flush is fatal to the tables.
         files::check_free_space(taking.parent().unwrap_or(taking), live.unflushed_bytes()?)?;
         let between_writes = self.tables.checkpoint.lock();
@@ -244,7 +272,10 @@ impl RocksSnapshots {
         let newest = self.retained.list().into_iter().next();
         let known = newest.as_ref().map(|newest| (self.retained.path_of(newest.id), newest));
         let known = known.as_ref().map(|(directory, newest)| (directory.as_path(), &***newest));
-        let files = manifest::list_files(taking, known)?;
+        let mut files = manifest::list_files(taking, known, algorithm)?;
+        if let Some(newest) = newest.filter(|_| algorithm == Algorithm::Sha256) {
+            self.convert(taking, &newest, &mut files)?;
+        }
         if let Some(file) = self.damaged.find(taking, &files) {
             return Err(StorageError::DamagedTables { file });
         }
@@ -319,10 +350,17 @@ impl RocksSnapshots {
 
 impl SnapshotStore for RocksSnapshots {
     fn take(&self) -> Result<Arc<SnapshotManifest>, StoreError> {
-        let taken = self.take_unless_current();
-        let has_failed = taken.as_ref().is_err_and(|error| !matches!(error, StorageError::NoMembers));
-        self.failed.fetch_add(has_failed.into(), Ordering::Relaxed);
-        Ok(taken?)
+        self.take_with(Algorithm::Sha256)
+    }
+
+    fn take_local(&self) -> Result<Arc<SnapshotManifest>, StoreError> {
+        // The disk frees the blocks of a deleted file when the file is closed.
+        let evicted = self.retained.open_next_evicted();
+        self.take_with(Algorithm::Xxh3).inspect(|_| files::free_slowly(evicted, drop))
+    }
+
+    fn portable(&self, snapshot: &Arc<SnapshotManifest>) -> Result<Arc<SnapshotManifest>, StoreError> {
+        Ok(self.portable_manifest(snapshot.id)?)
     }
 
     fn set_in_transfer(&self, ids: &[SnapshotId]) {
@@ -334,13 +372,7 @@ impl SnapshotStore for RocksSnapshots {
     }
 
     fn read(&self, id: SnapshotId, offset: u64, bytes_max: usize) -> Result<Option<Bytes>, StoreError> {
-        Ok(self.retained.read(id, offset, bytes_max).inspect_err(|error| {
-            let kept = self.retained.find(id).filter(|_| matches!(error, StorageError::DamagedSnapshot { .. }));
-            if let Some(kept) = kept {
-                tracing::error!(%error, "a snapshot was damaged on the disk");
-                self.discard_damaged(&kept);
-            }
-        })?)
+        Ok(self.retained.read(id, offset, bytes_max).inspect_err(|error| self.discard_if_damaged(id, error))?)
     }
 
     fn report_failed_install(&self) {

@@ -157,6 +157,7 @@ impl RocksStore {
             generations,
             retained,
             damaged,
+            conversions: Default::default(),
             tables,
             log,
             taking,

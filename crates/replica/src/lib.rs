@@ -169,6 +169,7 @@ pub fn new_boot_id(ident: &StoreIdent) -> u64 {
 pub fn start<E: Engine>(config: ReplicaConfig, parts: Parts) -> Result<Replica, ReplicaError> {
     let ReplicaConfig { engine, founders, requests_max, snapshots: settings } = config;
     let (node, boot, engines) = (engine.node, engine.boot, engine.order(E::ENGINES));
+    let settings = settings.staggered(node);
     let attempt_timeout = ATTEMPT_TIMEOUT_MARGIN + engine.timing.election_timeout;
     let silence = QuorumSilence::new(engine.timing.clone());
     let snapshot_error = |error: StoreError| ReplicaError::Snapshots(error.into());

@@ -60,6 +60,24 @@ pub(crate) struct FullSnapshots {
     pub(crate) demand: Option<Arc<Demand>>,
 }
 
+impl FullSnapshots {
+    /// Calls `take`, and notes whether its snapshot is full.
+    fn take_with(
+        &self,
+        take: impl FnOnce() -> Result<Arc<SnapshotManifest>, StoreError>,
+    ) -> Result<Arc<SnapshotManifest>, StoreError> {
+        let Some(demand) = &self.demand else { return take() };
+        let (header, taken) = (Header::read(&*self.tables), take());
+        let state = &mut *demand.0.lock();
+        state.is_copying = false;
+        let taken = taken?;
+        if header?.is_some_and(|header| header.has_stream() && header.index() == taken.position.index) {
+            state.full = Some(taken.id);
+        }
+        Ok(taken)
+    }
+}
+
 impl SnapshotStore for FullSnapshots {
     fn offer(&self, at_least: LogIndex) -> Result<Option<Vec<Arc<SnapshotManifest>>>, StoreError> {
         let Some(demand) = &self.demand else { return self.store.offer(at_least) };
@@ -76,15 +94,15 @@ impl SnapshotStore for FullSnapshots {
     }
 
     fn take(&self) -> Result<Arc<SnapshotManifest>, StoreError> {
-        let Some(demand) = &self.demand else { return self.store.take() };
-        let (header, taken) = (Header::read(&*self.tables), self.store.take());
-        let state = &mut *demand.0.lock();
-        state.is_copying = false;
-        let taken = taken?;
-        if header?.is_some_and(|header| header.has_stream() && header.index() == taken.position.index) {
-            state.full = Some(taken.id);
-        }
-        Ok(taken)
+        self.take_with(|| self.store.take())
+    }
+
+    fn take_local(&self) -> Result<Arc<SnapshotManifest>, StoreError> {
+        self.take_with(|| self.store.take_local())
+    }
+
+    fn portable(&self, snapshot: &Arc<SnapshotManifest>) -> Result<Arc<SnapshotManifest>, StoreError> {
+        self.store.portable(snapshot)
     }
 
     fn report_failed_install(&self) {

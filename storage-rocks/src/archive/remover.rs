@@ -7,6 +7,8 @@ use std::thread::{Builder, JoinHandle};
 
 use parking_lot::Mutex;
 
+use crate::files;
+
 /// Has the newest thread, which ends after all earlier threads. A drop waits for it.
 #[derive(Default)]
 pub(super) struct Remover(Mutex<Option<JoinHandle<()>>>);
@@ -17,11 +19,11 @@ impl Remover {
         let mut newest = self.0.lock();
         let earlier = newest.take();
         let spawned = Builder::new().name("log-remover".into()).spawn(move || {
-            for path in paths {
+            files::free_slowly(paths, |path| {
                 if let Err(error) = fs::remove_file(&path) {
                     tracing::warn!(%error, path = %path.display(), "cannot remove a file; the next start tries again");
                 }
-            }
+            });
             join(earlier);
         });
         match spawned {

@@ -13,8 +13,8 @@ use std::io::{ErrorKind, Read, Write};
 use std::path::Path;
 
 use consensus_api::{ClusterId, LogIndex, SnapshotFile, SnapshotManifest, codec};
-use sha2::{Digest, Sha256};
 
+use super::checksum::Algorithm;
 use super::manifest;
 use crate::error::StorageError;
 
@@ -130,18 +130,18 @@ pub(crate) fn unpack(input: &mut impl Read, into: &Path) -> Result<SnapshotManif
 
 fn read_file(file: &SnapshotFile, mut offset: u64, input: &mut impl Read, sink: Sink<'_>) -> Result<(), StorageError> {
     let mut buffer = vec![0; CHUNK_BYTES];
-    let mut hash = Sha256::new();
+    let mut hash = Algorithm::Sha256.hasher();
     let mut left = file.bytes;
     while left > 0 {
         let chunk = usize::try_from(left).unwrap_or(usize::MAX).min(CHUNK_BYTES);
         let chunk = &mut buffer[..chunk];
         fill(input, chunk, &file.name)?;
-        hash.update(&*chunk);
+        hash.update(chunk);
         sink(offset, chunk)?;
         offset += chunk.len() as u64;
         left -= chunk.len() as u64;
     }
-    if <[u8; 32]>::from(hash.finalize()) != file.checksum {
+    if hash.finish() != file.checksum {
         return invalid(&format!("the checksum of {} does not match", file.name));
     }
     Ok(())

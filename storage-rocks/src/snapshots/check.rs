@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use consensus_api::{ScrubStep, SnapshotManifest};
-use sha2::{Digest, Sha256};
 
+use super::checksum::{Algorithm, Hasher};
 use super::{RocksSnapshots, manifest};
 use crate::error::StorageError;
 use crate::integrity::STEP_BYTES;
@@ -18,12 +18,12 @@ pub(crate) struct SnapshotCheck {
     checked_files: usize,
     /// The length and the hash of what was read of the next file.
     offset: u64,
-    hash: Sha256,
+    hash: Option<Hasher>,
 }
 
 impl SnapshotCheck {
     pub(crate) fn new(snapshot: Arc<SnapshotManifest>) -> SnapshotCheck {
-        SnapshotCheck { snapshot, checked_files: 0, offset: 0, hash: Sha256::new() }
+        SnapshotCheck { snapshot, checked_files: 0, offset: 0, hash: None }
     }
 
     /// Checks the next part, and deletes the snapshot if it is damaged. Returns `None` if the whole snapshot was
@@ -52,13 +52,10 @@ impl SnapshotCheck {
         let mut buffer = vec![0; bytes as usize];
         let read = File::open(&path).and_then(|opened| opened.read_exact_at(&mut buffer, self.offset));
         read.map_err(StorageError::io("read", path))?;
-        self.hash.update(&buffer);
+        self.hash.get_or_insert_with(|| Algorithm::of(file).hasher()).update(&buffer);
         self.offset += bytes;
-        if self.offset == file.bytes {
-            let hash = std::mem::replace(&mut self.hash, Sha256::new());
-            if <[u8; 32]>::from(hash.finalize()) != file.checksum {
-                return Err(manifest::damaged_file(id, &file.name, "does not match its checksum"));
-            }
+        if let Some(hash) = self.hash.take_if(|_| self.offset == file.bytes) {
+            manifest::check_checksum(id, file, hash.finish())?;
             self.checked_files += 1;
             self.offset = 0;
         }

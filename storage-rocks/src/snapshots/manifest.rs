@@ -4,16 +4,15 @@
 //! are restricted, so that none can be a path.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io::BufRead;
-use std::io::{self, BufReader};
+use std::fs;
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use consensus_api::codec::CodecError;
 use consensus_api::{AppliedState, Data, LogId, LogTime, Membership, SnapshotFile, SnapshotId, SnapshotManifest};
-use sha2::{Digest, Sha256};
 
+use super::checksum::{self, Algorithm, Checksum};
 use crate::error::StorageError;
 use crate::files;
 use crate::record::{decode, encode};
@@ -22,9 +21,11 @@ use crate::record::{decode, encode};
 pub(crate) const MANIFEST_FILE: &str = "manifest";
 const NEXT_MANIFEST_FILE: &str = "manifest.new";
 const FORMAT: u32 = 2;
+/// The format of a manifest with XXH3 checksums. Version 0.1 deletes such a snapshot, and takes another when it needs one.
+/// If it could read the manifest, it would take the files for damaged, and with them the tables that share them.
+const XXH3_FORMAT: u32 = 3;
 const NAME_BYTES_MAX: usize = 128;
 const FILES_MAX: usize = 1 << 20;
-const READ_BYTES: usize = 256 << 10;
 
 pub(crate) fn new(
     position: LogId,
@@ -84,7 +85,8 @@ pub(crate) fn save(directory: &Path, manifest: &SnapshotManifest) -> Result<(), 
     let what = || format!("the manifest of snapshot {}", manifest.id);
     let mut bytes = Vec::new();
     encode(what, manifest, &mut bytes)?;
-    encode(what, &(FORMAT, Data(std::mem::take(&mut bytes).into())), &mut bytes)?;
+    let format = if checksum::is_portable(&manifest.files) { FORMAT } else { XXH3_FORMAT };
+    encode(what, &(format, Data(std::mem::take(&mut bytes).into())), &mut bytes)?;
     files::replace(&directory.join(MANIFEST_FILE), &bytes)
 }
 
@@ -93,7 +95,7 @@ pub(crate) fn load(directory: &Path) -> Result<SnapshotManifest, StorageError> {
     let bytes = fs::read(&path).map_err(StorageError::io("read", &path))?;
     let what = path.display().to_string();
     let (found, manifest): (u32, Data) = decode(&what, &bytes)?;
-    if found != FORMAT {
+    if found != FORMAT && found != XXH3_FORMAT {
         return Err(StorageError::OtherFormat { path, found, expected: FORMAT });
     }
     let manifest = decode(&what, &manifest.0)?;
@@ -102,10 +104,12 @@ pub(crate) fn load(directory: &Path) -> Result<SnapshotManifest, StorageError> {
 }
 
 /// Syncs and lists the files of a checkpoint, sorted by name. If a file is a hard link to a file of `known`, its
-/// checksum is reused. This saves time, and keeps a new checksum from hiding damage that has occurred since.
+/// checksum is reused. This saves time, and keeps a new checksum from hiding damage that has occurred since. The other
+/// files get a checksum by `algorithm`.
 pub(crate) fn list_files(
     directory: &Path,
     known: Option<(&Path, &SnapshotManifest)>,
+    algorithm: Algorithm,
 ) -> Result<Vec<SnapshotFile>, StorageError> {
     let mut files = Vec::new();
     for item in fs::read_dir(directory).map_err(StorageError::io("list", directory))? {
@@ -115,7 +119,7 @@ pub(crate) fn list_files(
         let bytes = fs::metadata(&path).map_err(StorageError::io("read the length of", &path))?.len();
         let checksum = match known.and_then(|known| known_checksum(known, &name, &path)) {
             Some(checksum) => checksum,
-            None => hash(&path).map_err(StorageError::io("read", &path))?,
+            None => hash(&path, algorithm)?,
         };
         files.push(SnapshotFile { name, bytes, checksum });
     }
@@ -123,7 +127,7 @@ pub(crate) fn list_files(
     Ok(files)
 }
 
-fn known_checksum((directory, manifest): (&Path, &SnapshotManifest), name: &str, path: &Path) -> Option<[u8; 32]> {
+fn known_checksum((directory, manifest): (&Path, &SnapshotManifest), name: &str, path: &Path) -> Option<Checksum> {
     let file = manifest.files.iter().find(|file| file.name == name)?;
     let (known, found) = (fs::metadata(directory.join(name)).ok()?, fs::metadata(path).ok()?);
     ((known.dev(), known.ino(), file.bytes) == (found.dev(), found.ino(), found.len())).then_some(file.checksum)
@@ -143,8 +147,11 @@ pub(crate) fn check_applied(manifest: &SnapshotManifest, found: &AppliedState) -
 
 pub(crate) fn check_file(directory: &Path, id: SnapshotId, file: &SnapshotFile) -> Result<(), StorageError> {
     check_length(directory, id, file)?;
-    let path = directory.join(&file.name);
-    if hash(&path).map_err(StorageError::io("read", &path))? != file.checksum {
+    check_checksum(id, file, hash(&directory.join(&file.name), Algorithm::of(file))?)
+}
+
+pub(crate) fn check_checksum(id: SnapshotId, file: &SnapshotFile, found: Checksum) -> Result<(), StorageError> {
+    if found != file.checksum {
         return Err(damaged_file(id, &file.name, "does not match its checksum"));
     }
     Ok(())
@@ -164,15 +171,8 @@ pub(crate) fn damaged_file(id: SnapshotId, file: &str, what: &str) -> StorageErr
     StorageError::DamagedSnapshot { id, what: format!("its file {file} {what}") }
 }
 
-fn hash(path: &Path) -> io::Result<[u8; 32]> {
-    let mut file = BufReader::with_capacity(READ_BYTES, File::open(path)?);
-    let mut hash = Sha256::new();
-    while let bytes @ [_, ..] = file.fill_buf()? {
-        hash.update(bytes);
-        let length = bytes.len();
-        file.consume(length);
-    }
-    Ok(hash.finalize().into())
+fn hash(path: &Path, algorithm: Algorithm) -> Result<Checksum, StorageError> {
+    checksum::of_file(path, [algorithm]).map(|[checksum]| checksum).map_err(StorageError::io("read", path))
 }
 
 #[cfg(test)]

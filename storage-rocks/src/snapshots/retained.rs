@@ -3,7 +3,7 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -20,6 +20,8 @@ use crate::files;
 
 pub(crate) const SNAPSHOTS: &str = "snapshots";
 const KEPT_MAX: usize = 2;
+/// The maximum number of files that [`RetainedSnapshots::open_next_evicted`] opens.
+const EVICTED_FILES_MAX: usize = 32;
 
 /// The stored snapshots, and the snapshot that is being received.
 pub(crate) struct RetainedSnapshots {
@@ -134,6 +136,16 @@ impl RetainedSnapshots {
         kept.insert(newer, snapshot.clone());
         self.prune(&mut kept);
         Ok(snapshot)
+    }
+
+    /// Opens the largest files whose space the next snapshot would free: those that only the oldest snapshot has.
+    pub(crate) fn open_next_evicted(&self) -> Vec<File> {
+        let Some(oldest) = self.list().into_iter().nth(KEPT_MAX - 1) else { return Vec::new() };
+        let mut files = Vec::from_iter(&oldest.files);
+        files.sort_by_key(|file| std::cmp::Reverse(file.bytes));
+        let paths = files.into_iter().map(|file| self.path_of(oldest.id).join(&file.name));
+        let unshared = paths.filter(|path| fs::metadata(path).is_ok_and(|found| found.nlink() == 1));
+        unshared.take(EVICTED_FILES_MAX).filter_map(|path| File::open(path).ok()).collect()
     }
 
     pub(crate) fn discard(&self, id: SnapshotId) {

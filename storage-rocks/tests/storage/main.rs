@@ -11,6 +11,7 @@ mod disk;
 mod garbage;
 mod identity;
 mod inspect;
+mod local_snapshots;
 mod log;
 mod lost_wal;
 mod repair;

@@ -3,19 +3,24 @@
 
 use std::time::Duration;
 
-use consensus_api::{LogIndex, MonoTime, Record};
+use consensus_api::{LogIndex, MonoTime, NodeId, Record};
 
 use crate::transfer::{LogGrowth, TransferSettings};
 
 /// The first pause after a failure. It doubles each time, up to [`PAUSE_MAX`].
 const PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The number of different intervals between snapshots. It is a prime, so that ids such as 10, 20 and 30 differ too.
+const STAGGER_STEPS: u64 = 11;
+/// The difference between two neighbouring intervals, in thousandths.
+const STAGGER_PER_MILLE: u64 = 20;
 
 /// When to take snapshots, how much log to keep behind them, and how to transfer them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SnapshotSettings {
-    /// Take a snapshot after this many entries.
+    /// Take a snapshot after this many entries. Each node takes it up to a fifth earlier, depending on its id, so that the
+    /// nodes of a cluster are not busy at the same time. The same applies to `bytes`.
     pub entries: u64,
     /// Take a snapshot after this many bytes of entries, even if `entries` is not reached.
     pub bytes: u64,
@@ -49,6 +54,13 @@ impl SnapshotSettings {
     /// Returns settings that take snapshots only on request.
     pub fn on_demand() -> SnapshotSettings {
         SnapshotSettings { entries: u64::MAX, bytes: u64::MAX, ..SnapshotSettings::default() }
+    }
+
+    /// Returns the settings of one node, whose intervals differ from those of the other nodes. A fixed offset would not
+    /// last: a backup of every node would align their snapshots for good.
+    pub(crate) fn staggered(self, node: NodeId) -> SnapshotSettings {
+        let shorten = |interval: u64| interval - interval / 1000 * STAGGER_PER_MILLE * (node.0 % STAGGER_STEPS);
+        SnapshotSettings { entries: shorten(self.entries), bytes: shorten(self.bytes), ..self }
     }
 }
 
@@ -195,6 +207,18 @@ mod tests {
         policy.count(&[entry(14, 1000)]);
         policy.taken(LogIndex(13));
         assert!(policy.is_due(NOW, LogIndex(14)));
+    }
+
+    #[test]
+    fn the_nodes_of_a_cluster_take_their_snapshots_at_different_indexes_and_never_late() {
+        let given = SnapshotSettings::default();
+        for ids in [[1, 2, 3, 4, 5], [10, 20, 30, 40, 50], [101, 201, 301, 401, 501]] {
+            let mut all = ids.map(|id| given.clone().staggered(NodeId(id)));
+            all.sort_by_key(|settings| settings.entries);
+            assert!(all.windows(2).all(|two| two[0].entries + 2000 <= two[1].entries), "{all:?}");
+            assert!(all.windows(2).all(|two| two[0].bytes + (5 << 20) <= two[1].bytes), "{all:?}");
+            assert!(all[0].entries >= 80_000 && all[4].entries <= given.entries && all[4].bytes <= given.bytes);
+        }
     }
 
     #[test]

@@ -29,7 +29,7 @@ impl SnapshotWorker {
             // All callers that are waiting share one snapshot. Later callers get the next snapshot, because this
             // snapshot may miss writes that they have seen.
             let replies: Vec<SnapshotReply> = [first].into_iter().chain(self.requests.try_iter()).flatten().collect();
-            let outcome = self.take().await?;
+            let outcome = self.take(replies.is_empty()).await?;
             let is_taken = matches!(outcome, SnapshotOutcome::Taken(_));
             self.completions.send(Completion::SnapshotFinished { outcome, replies });
             if is_taken {
@@ -39,8 +39,9 @@ impl SnapshotWorker {
         Ok(())
     }
 
-    /// Takes a snapshot. The error is fatal for the replica.
-    async fn take(&self) -> Result<SnapshotOutcome, FatalError> {
+    /// Takes a snapshot, which is [local](SnapshotStore::take_local) if no caller waits for it. The error is fatal for the
+    /// replica.
+    async fn take(&self, is_local: bool) -> Result<SnapshotOutcome, FatalError> {
         // The tables may lag, and the callers' writes must be in the snapshot. If the applier has exited, the replica
         // is about to stop.
         while let Some(step) = self.ask_applier(ApplierJob::WriteTables).await {
@@ -48,7 +49,8 @@ impl SnapshotWorker {
                 break;
             }
         }
-        match self.store.take() {
+        let taken = if is_local { self.store.take_local() } else { self.store.take() };
+        match taken {
             Ok(manifest) => {
                 let index = manifest.position.index;
                 tracing::info!(index = index.0, bytes = manifest.bytes(), "snapshot taken");

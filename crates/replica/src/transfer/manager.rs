@@ -86,9 +86,17 @@ impl<N: SnapshotStore + ?Sized> TransferManager<N> {
             self.actions.take = true;
             return;
         };
+        let portable = match self.store.portable(manifest) {
+            Ok(portable) => portable,
+            Err(error) => {
+                tracing::warn!(to = request.to.0, %error, "snapshot not read");
+                self.cooldowns.insert(request.to, now + self.settings.cooldown);
+                return self.mark_unusable(manifest.id);
+            }
+        };
         let (index, bytes) = (manifest.position.index.0, manifest.bytes());
         tracing::info!(to = request.to.0, index, bytes, "sending a snapshot");
-        let sender = SnapshotSender::new(request.to, manifest.clone(), self.settings.clone(), now);
+        let sender = SnapshotSender::new(request.to, manifest.clone(), self.settings.clone(), now).offering(portable);
         self.sending.insert(request.to, sender);
         self.update_store();
     }
@@ -170,7 +178,7 @@ impl<N: SnapshotStore + ?Sized> TransferManager<N> {
 
     /// Returns the snapshots that are being sent, one for each receiver.
     pub fn in_transfer(&self) -> Vec<SnapshotId> {
-        self.sending.values().map(|sending| sending.manifest().id).collect()
+        self.sending.values().map(SnapshotSender::stored_id).collect()
     }
 
     fn update_store(&self) {
@@ -203,7 +211,7 @@ impl<N: SnapshotStore + ?Sized> TransferManager<N> {
                 tracing::warn!(to = peer.0, index = index.0, ?why, "snapshot rejected");
                 if matches!(why, RejectReason::InstallFailed(_)) {
                     self.store.report_failed_install();
-                    self.mark_unusable(sending.manifest().id);
+                    self.mark_unusable(sending.stored_id());
                 }
             }
             TransferOutcome::Silent => {
@@ -212,7 +220,7 @@ impl<N: SnapshotStore + ?Sized> TransferManager<N> {
             TransferOutcome::Removed => {
                 tracing::warn!(to = peer.0, index = index.0, "snapshot transfer failed: it was removed")
             }
-            TransferOutcome::Unreadable => self.mark_unusable(sending.manifest().id),
+            TransferOutcome::Unreadable => self.mark_unusable(sending.stored_id()),
         }
         self.cooldowns.insert(peer, now + self.settings.cooldown);
     }

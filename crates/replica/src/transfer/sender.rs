@@ -14,7 +14,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use consensus_api::{LogIndex, MonoTime, NodeId, SnapshotManifest, SnapshotStore};
+use consensus_api::{LogIndex, MonoTime, NodeId, SnapshotId, SnapshotManifest, SnapshotStore};
 
 use super::TransferSettings;
 use super::message::{RejectReason, TransferMessage};
@@ -45,6 +45,9 @@ enum Phase {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotSender {
     to: NodeId,
+    /// The snapshot's id in the local store.
+    stored_id: SnapshotId,
+    /// The manifest that the peer gets.
     manifest: Arc<SnapshotManifest>,
     bytes: u64,
     settings: TransferSettings,
@@ -55,7 +58,8 @@ pub struct SnapshotSender {
     /// The offsets within the window at which a repeated `Have` shows no new loss: it comes from the window before a
     /// rewind, or it is the response to an offer that followed the chunks up to there.
     expected_repeats: BTreeSet<u64>,
-    last_active: MonoTime,
+    /// When the first offer was sent, or the peer last responded. Preparing the offer may take longer than a timeout.
+    last_active: Option<MonoTime>,
     last_progress: MonoTime,
     outcome: Option<TransferOutcome>,
 }
@@ -70,6 +74,7 @@ impl SnapshotSender {
     ) -> SnapshotSender {
         SnapshotSender {
             to,
+            stored_id: manifest.id,
             bytes: manifest.bytes(),
             manifest,
             settings,
@@ -77,10 +82,21 @@ impl SnapshotSender {
             confirmed: 0,
             next: 0,
             expected_repeats: BTreeSet::new(),
-            last_active: now,
+            last_active: None,
             last_progress: now,
             outcome: None,
         }
+    }
+
+    /// Offers the snapshot with its [portable](SnapshotStore::portable) manifest. Call this before the first message.
+    #[must_use]
+    pub fn offering(self, manifest: Arc<SnapshotManifest>) -> SnapshotSender {
+        SnapshotSender { manifest, ..self }
+    }
+
+    /// Returns the snapshot's id in the local store.
+    pub fn stored_id(&self) -> SnapshotId {
+        self.stored_id
     }
 
     /// Returns the manifest of the snapshot that is being sent.
@@ -107,7 +123,7 @@ impl SnapshotSender {
             TransferMessage::Rejected { why, .. } => self.outcome = Some(TransferOutcome::Rejected(why.clone())),
             _ => return,
         }
-        self.last_active = now;
+        self.last_active = Some(now);
     }
 
     fn on_have(&mut self, now: MonoTime, offset: u64) {
@@ -133,7 +149,7 @@ impl SnapshotSender {
         rate: &mut Rate,
         store: &N,
     ) -> Option<TransferMessage> {
-        if self.outcome.is_none() && now.since(self.last_active) >= self.settings.peer_timeout {
+        if self.outcome.is_none() && now.since(*self.last_active.get_or_insert(now)) >= self.settings.peer_timeout {
             self.outcome = Some(TransferOutcome::Silent);
         }
         if self.outcome.is_some() {
@@ -162,7 +178,7 @@ impl SnapshotSender {
     ) -> Option<TransferMessage> {
         let (id, offset) = (self.manifest.id, self.next);
         let rest = usize::try_from(self.bytes - offset).unwrap_or(usize::MAX);
-        let bytes = match store.read(id, offset, rest.min(self.settings.chunk_bytes)) {
+        let bytes = match store.read(self.stored_id, offset, rest.min(self.settings.chunk_bytes)) {
             Ok(bytes) => bytes.filter(|bytes| !bytes.is_empty()),
             Err(error) => {
                 tracing::warn!(to = self.to.0, %error, "snapshot not read");
@@ -191,7 +207,7 @@ impl SnapshotSender {
             Phase::Streaming if self.has_capacity() => rate.free_at().min(self.last_progress + again),
             Phase::Streaming => self.last_progress + again,
         };
-        due.min(self.last_active + self.settings.peer_timeout)
+        self.last_active.map_or(due, |at| due.min(at + self.settings.peer_timeout))
     }
 
     fn has_capacity(&self) -> bool {

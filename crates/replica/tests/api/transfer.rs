@@ -296,6 +296,22 @@ fn the_store_of_the_sender_learns_of_a_failed_installation_before_its_next_snaps
 }
 
 #[test]
+fn a_snapshot_leaves_with_its_portable_manifest_however_long_that_takes_to_prepare() {
+    let store = Arc::new(UncheckedStore::default());
+    store.use_local_ids();
+    let stored = store.keep(100, 3000);
+    let portable = store.portable(&stored).unwrap();
+    let mut manager = TransferManager::new(store, settings(), LogIndex(100));
+    manager.send_snapshot(AT_START, SendSnapshot { to: NodeId(2), at_least: LogIndex(100) });
+    let later = AT_START + 2 * settings().peer_timeout;
+    assert_eq!(manager.poll(later).messages, [(NodeId(2), TransferMessage::Offer { manifest: (*portable).clone() })]);
+    assert_eq!(manager.in_transfer(), [stored.id]);
+    manager.on_message(later, NodeId(2), TransferMessage::Have { id: portable.id, offset: 0 });
+    let chunks = manager.poll(later).messages;
+    assert!(!chunks.is_empty() && chunks.iter().all(|(_, chunk)| chunk.id() == portable.id));
+}
+
+#[test]
 fn a_peer_that_has_left_gets_no_snapshot_and_holds_no_log() {
     let mut sim = Simulation::new(1, Network::default(), 2);
     sim.keep(NodeId(1), 100, 3000);

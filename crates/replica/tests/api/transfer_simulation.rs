@@ -38,6 +38,7 @@ pub struct UncheckedStore {
     rejected: Mutex<Option<u64>>,
     full: AtomicBool,
     failed_installs: AtomicU64,
+    has_local_ids: AtomicBool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -62,6 +63,11 @@ impl UncheckedStore {
         self.full.store(full, Ordering::SeqCst);
     }
 
+    /// Lets snapshots leave the store under another id.
+    pub fn use_local_ids(&self) {
+        self.has_local_ids.store(true, Ordering::SeqCst);
+    }
+
     pub fn forget(&self, index: u64) {
         self.kept.lock().unwrap().retain(|(manifest, _)| manifest.position.index.0 != index);
     }
@@ -79,6 +85,11 @@ impl UncheckedStore {
 impl SnapshotStore for UncheckedStore {
     fn take(&self) -> Result<Arc<SnapshotManifest>, StoreError> {
         Err(Failure("the test takes them").into())
+    }
+
+    fn portable(&self, snapshot: &Arc<SnapshotManifest>) -> Result<Arc<SnapshotManifest>, StoreError> {
+        let id = SnapshotId(snapshot.id.0 + 1_000_000 * u128::from(self.has_local_ids.load(Ordering::SeqCst)));
+        Ok(Arc::new(SnapshotManifest { id, ..(**snapshot).clone() }))
     }
 
     fn set_in_transfer(&self, _: &[SnapshotId]) {}
