@@ -180,9 +180,11 @@ impl QuePaxaProtocol {
 
     fn on_prefix_advanced(&mut self) {
         let decided_through = self.log.decided_through();
-        if std::mem::replace(&mut self.handled_through, decided_through) == decided_through {
+        let handled_through = std::mem::replace(&mut self.handled_through, decided_through);
+        if handled_through == decided_through {
             return;
         }
+        self.release_large_commands(handled_through.next(), decided_through);
         // The time of a fetch is no step. From a slow leader, it would raise the hedging delay above that leader's latency.
         if let Some(began_at) =
             self.proposer.step_began_at(decided_through).filter(|_| self.catch_up.source().is_none())

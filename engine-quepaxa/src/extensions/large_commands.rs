@@ -8,11 +8,11 @@
 //! A receiver that lacks the bytes drops the message, as the network might, and replies with [`Body::Lacks`]. The next
 //! attempt then carries them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::{Data, Entry, Lane, MonoTime, NodeId, Payload, RequestId};
+use consensus_api::{Data, Entry, Lane, LogIndex, MonoTime, NodeId, Payload, RequestId};
 
 use crate::QuePaxaProtocol;
 use crate::message::{Body, SlotRequest};
@@ -22,6 +22,10 @@ use crate::values::is_large;
 /// A command that no message mentions is kept for at least this long, unless its memory is needed. The next mention may
 /// wait behind other large commands on a slow link.
 const KEEP_FOR: Duration = Duration::from_secs(60);
+/// A decided command is forgotten once this many large commands, and this many bytes of them, were decided after it. Until
+/// then a peer that does not know the decision may still mention it.
+const LATER_COMMANDS_MIN: usize = 8;
+const LATER_BYTES_MIN: usize = 4 << 20;
 
 /// The large commands that this node has recently sent or received, in two generations. A new generation replaces the
 /// older one when the newer one is old or has half of the memory.
@@ -31,6 +35,9 @@ pub(crate) struct LargeCommands {
     older: BTreeMap<RequestId, LargeCommand>,
     newer_bytes: usize,
     newer_since: MonoTime,
+    // The ids and the sizes of the latest decided commands, the oldest first.
+    decided: VecDeque<(RequestId, usize)>,
+    decided_bytes: usize,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -62,6 +69,21 @@ impl LargeCommands {
     fn begin_generation(&mut self, now: MonoTime) {
         self.older = std::mem::take(&mut self.newer);
         (self.newer_bytes, self.newer_since) = (0, now);
+    }
+
+    /// Records that a large command is decided, and forgets the commands that were decided long before it.
+    fn on_decided(&mut self, id: RequestId, bytes: usize) {
+        self.decided.push_back((id, bytes));
+        self.decided_bytes += bytes;
+        while let Some(&(oldest, bytes)) = self.decided.front()
+            && self.decided.len() > LATER_COMMANDS_MIN
+            && self.decided_bytes - bytes >= LATER_BYTES_MIN
+        {
+            self.decided.pop_front();
+            self.decided_bytes -= bytes;
+            self.older.remove(&oldest);
+            self.newer_bytes -= self.newer.remove(&oldest).map_or(0, |command| command.data.len());
+        }
     }
 
     /// Records that a peer lacks these commands.
@@ -117,6 +139,21 @@ impl QuePaxaProtocol {
         };
         replace_commands(body, |_| true, restore);
         if lacking.is_empty() { Ok(()) } else { Err(lacking) }
+    }
+
+    /// Records that the slots from `first` to `last` are decided. Under load every batch is a large command, and without
+    /// this call the batches would fill both generations.
+    pub(crate) fn release_large_commands(&mut self, first: LogIndex, last: LogIndex) {
+        if self.large_commands.newer.is_empty() && self.large_commands.older.is_empty() {
+            return;
+        }
+        for (entry, _) in self.log.cache().run(first, last, usize::MAX).ranges() {
+            if let Payload::Hedged { id, data, .. } = &entry.payload
+                && is_large(data.len())
+            {
+                self.large_commands.on_decided(*id, data.len());
+            }
+        }
     }
 
     /// Frees the commands that no message has mentioned for a while.

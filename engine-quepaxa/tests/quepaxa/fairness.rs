@@ -1,6 +1,8 @@
 //! A command that keeps losing its slot is decided nevertheless, and costs no further copies of its bytes.
 
-use consensus_api::{Data, Input};
+use std::sync::Arc;
+
+use consensus_api::{Data, Entry, Input, Payload};
 use engine_quepaxa::Message;
 use engine_quepaxa::message::{Body, Learned, Page};
 
@@ -59,6 +61,30 @@ fn a_recorder_that_lacks_the_omitted_bytes_records_nothing_and_gets_them() {
     cluster.paused = [3].into();
     cluster.run(3 * DELAY_MS);
     assert_eq!(cluster.payload(3).command(), Some(&Data::from(vec![7; LARGE])));
+}
+
+#[test]
+fn a_recorder_forgets_the_bytes_of_a_command_that_was_decided_long_ago() {
+    let mut cluster = three_voters();
+    cluster.node(1).step(Input::Propose { id: request(1, 1), data: Data::from(vec![7; LARGE]) });
+    let mut late = runs_to_2(&mut cluster).remove(0);
+    cluster.node(2).receive(1, late.clone());
+    let Body::RecordRun(entries) = &late.body else { unreachable!() };
+    let omit = |entry: &consensus_api::SharedEntry| {
+        let Payload::Hedged { id, serial, .. } = entry.payload else { unreachable!() };
+        Arc::new(Entry { payload: Payload::Hedged { id, data: Data::default(), serial }, ..Entry::clone(entry) })
+    };
+    (late.body, late.omitted) = (Body::RecordRun(entries.iter().map(omit).collect()), vec![request(1, 1)]);
+    let mut lacks_it_after = |numbers: std::ops::Range<u64>| {
+        for number in numbers {
+            cluster.node(1).step(Input::Propose { id: request(1, number), data: Data::from(vec![7; 512 << 10]) });
+            cluster.run(DELAY_MS);
+        }
+        cluster.node(2).receive(1, late.clone());
+        bodies(cluster.node(2)).any(|body| matches!(body, Body::Lacks(_)))
+    };
+    assert!(!lacks_it_after(2..6), "a late copy finds the bytes");
+    assert!(lacks_it_after(6..12));
 }
 
 #[test]
