@@ -5,27 +5,27 @@
 //! authenticated, so they are only [hints](consensus_api::Transport::next_crash_hint).
 
 use std::io::{self, IoSliceMut};
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::os::fd::AsRawFd;
 
 use nix::errno::Errno;
 use nix::sys::socket::ControlMessageOwned::{Ipv4RecvErr, Ipv6RecvErr};
 use nix::sys::socket::{MsgFlags, SockaddrStorage, recvmsg, setsockopt, sockopt};
 use tokio::io::Interest;
-use tokio::net::UdpSocket;
+use tokio::io::unix::AsyncFd;
 
 /// The space for an error and for the other control messages that quinn has enabled.
 const CONTROL_BYTES: usize = 512;
 
 /// Reports the address of each closed port that the socket has sent to, until the socket fails.
-pub(crate) async fn watch(socket: &UdpSocket, report: impl Fn(SocketAddr)) -> io::Result<()> {
+pub(crate) async fn watch(socket: &AsyncFd<UdpSocket>, report: impl Fn(SocketAddr)) -> io::Result<()> {
     // A socket for both families needs both options.
     setsockopt(socket, sockopt::Ipv4RecvErr, &true)?;
-    if socket.local_addr()?.is_ipv6() {
+    if socket.get_ref().local_addr()?.is_ipv6() {
         setsockopt(socket, sockopt::Ipv6RecvErr, &true)?;
     }
     loop {
-        socket.async_io(Interest::ERROR, || take_error(socket)).await?.into_iter().for_each(&report);
+        socket.async_io(Interest::ERROR, take_error).await?.into_iter().for_each(&report);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::future::Future;
 use std::io::{self, IoSliceMut};
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,14 +12,16 @@ use std::time::{Duration, Instant};
 use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, UdpPoller};
 use tokio::io::Interest;
-use tokio::net::UdpSocket;
+use tokio::io::unix::AsyncFd;
 use tokio::time::{Sleep, sleep_until};
 
 use crate::datagram_size::RECEIVE_SEGMENTS_MAX;
 
-/// How long a connection waits after it has found the socket's buffer full. tokio's readiness does not suffice: after
-/// an ICMP error it reports the socket as writable for ever.
+/// How long a connection waits after it has found the socket's buffer full. The socket is not polled for free space:
+/// Linux reports that after every datagram, and after an ICMP error tokio takes the socket as writable for ever.
 const FULL_BUFFER_PAUSE: Duration = Duration::from_millis(1);
+/// A timer that is postponed by more than this is replaced. Its connection is idle, and would wake the thread in vain.
+const LAZY_DELAY_MAX: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]
 pub(crate) struct QuicRuntime;
@@ -33,13 +35,13 @@ impl Runtime for QuicRuntime {
         tokio::spawn(future);
     }
 
-    fn wrap_udp_socket(&self, socket: std::net::UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
+    fn wrap_udp_socket(&self, socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
         Ok(Socket::new(socket)?)
     }
 }
 
 /// A timer that is cheap to postpone. A connection postpones its timer with almost every packet, and the timer rarely
-/// expires. So tokio's timer is left alone, and is only moved when it fires early.
+/// expires. So after a short delay tokio's timer is left alone, and is only moved when it fires early.
 #[derive(Debug)]
 struct LazyTimer {
     at: Instant,
@@ -50,8 +52,12 @@ struct LazyTimer {
 impl AsyncTimer for LazyTimer {
     fn reset(mut self: Pin<&mut Self>, at: Instant) {
         self.at = at;
-        if at < self.sleep.deadline().into_std() {
+        let armed = self.sleep.deadline().into_std();
+        if at < armed {
             self.sleep.as_mut().reset(at.into());
+        } else if at > armed + LAZY_DELAY_MAX {
+            // After `reset`, tokio would still wake at the earlier time.
+            self.sleep.set(sleep_until(at.into()));
         }
     }
 
@@ -69,30 +75,32 @@ impl AsyncTimer for LazyTimer {
 
 #[derive(Debug)]
 pub(crate) struct Socket {
-    pub(crate) io: UdpSocket,
+    pub(crate) io: AsyncFd<UdpSocket>,
     state: UdpSocketState,
     /// Whether a send has found the buffer full since a connection last waited.
     was_full: AtomicBool,
 }
 
 impl Socket {
-    pub(crate) fn new(socket: std::net::UdpSocket) -> io::Result<Arc<Socket>> {
+    pub(crate) fn new(socket: UdpSocket) -> io::Result<Arc<Socket>> {
         let state = UdpSocketState::new((&socket).into())?;
-        Ok(Arc::new(Socket { io: UdpSocket::from_std(socket)?, state, was_full: AtomicBool::new(false) }))
+        #[allow(unsafe_code)]
+        // SAFETY: a `UdpSocket` owns its descriptor, and nothing takes the socket out of `io` or replaces it.
+        let io = unsafe { AsyncFd::register_with_interest(socket, Interest::READABLE | Interest::ERROR) }?;
+        Ok(Arc::new(Socket { io, state, was_full: AtomicBool::new(false) }))
     }
 }
 
 impl AsyncUdpSocket for Socket {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
-        Box::pin(SendPoller { socket: self, waiting: None })
+        Box::pin(SendPoller { socket: self, pause: None })
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
         // An ICMP error for one peer fails the next send to any peer, so the datagram gets a second attempt.
-        let send = || {
-            self.state.try_send((&self.io).into(), transmit).or_else(|_| self.state.send((&self.io).into(), transmit))
-        };
-        self.io.try_io(Interest::WRITABLE, send).inspect_err(|_| self.was_full.store(true, Ordering::Relaxed))
+        let sent = self.state.try_send((&self.io).into(), transmit);
+        sent.or_else(|_| self.state.send((&self.io).into(), transmit))
+            .inspect_err(|_| self.was_full.store(true, Ordering::Relaxed))
     }
 
     /// Receives a batch of datagrams. Fewer datagrams than buffers mean that the socket is empty, which saves a system
@@ -104,11 +112,11 @@ impl AsyncUdpSocket for Socket {
         meta: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
         loop {
-            ready!(self.io.poll_recv_ready(context))?;
+            let mut readiness = ready!(self.io.poll_read_ready(context))?;
             let mut received = None;
             // An error concerns an earlier datagram that was sent, and is gone once it was read.
-            let _ = self.io.try_io(Interest::READABLE, || {
-                let count = self.state.recv((&self.io).into(), buffers, meta)?;
+            let _ = readiness.try_io(|io| {
+                let count = self.state.recv(io.into(), buffers, meta)?;
                 received = Some(count);
                 if count < buffers.len() { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
             });
@@ -119,7 +127,7 @@ impl AsyncUdpSocket for Socket {
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.io.local_addr()
+        self.io.get_ref().local_addr()
     }
 
     fn may_fragment(&self) -> bool {
@@ -135,35 +143,23 @@ impl AsyncUdpSocket for Socket {
     }
 }
 
-type Writable = Pin<Box<dyn Future<Output = io::Result<()>> + Send + Sync>>;
-
-/// Waits until the socket can send again. Each connection has its own poller, because `poll_send_ready` wakes only one
-/// task.
+/// Waits until a connection may try to send again.
+#[derive(Debug)]
 struct SendPoller {
     socket: Arc<Socket>,
-    waiting: Option<Writable>,
-}
-
-impl std::fmt::Debug for SendPoller {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SendPoller").field("waiting", &self.waiting.is_some()).finish_non_exhaustive()
-    }
+    pause: Option<Pin<Box<Sleep>>>,
 }
 
 impl UdpPoller for SendPoller {
     fn poll_writable(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let socket = self.socket.clone();
-        let waiting = self.waiting.get_or_insert_with(|| {
-            Box::pin(async move {
-                if socket.was_full.load(Ordering::Relaxed) {
-                    socket.was_full.store(false, Ordering::Relaxed);
-                    Box::pin(tokio::time::sleep(FULL_BUFFER_PAUSE)).await;
-                }
-                socket.io.writable().await
-            })
-        });
-        let writable = ready!(waiting.as_mut().poll(context));
-        self.waiting = None;
-        Poll::Ready(writable)
+        if self.pause.is_none() && self.socket.was_full.load(Ordering::Relaxed) {
+            self.socket.was_full.store(false, Ordering::Relaxed);
+            self.pause = Some(Box::pin(tokio::time::sleep(FULL_BUFFER_PAUSE)));
+        }
+        if let Some(pause) = &mut self.pause {
+            ready!(Future::poll(pause.as_mut(), context));
+            self.pause = None;
+        }
+        Poll::Ready(Ok(()))
     }
 }
