@@ -236,6 +236,7 @@ lint: deps
 	scripts/check-words
 	scripts/tool actionlint
 	$(CARGO) fmt --all --check
+	rustfmt --edition 2024 --check benches/zookeeper/src/main.rs
 	$(CARGO) fetch --locked --quiet
 	scripts/tool cargo-deny --offline check licenses bans sources
 	$(CARGO) package --quiet --no-verify --allow-dirty --no-metadata $(LIBRARY:%=--package %)
@@ -284,6 +285,7 @@ bench: deps
 # the first build takes minutes.
 compare: deps
 	$(if $(filter all,$(PLAN))$(findstring -etcd-,$(PLAN))$(findstring aged-store,$(PLAN))$(findstring kubernetes,$(PLAN)),scripts/get-etcd)
+	$(if $(filter all,$(PLAN))$(findstring zookeeper,$(PLAN)),scripts/get-etcd && scripts/get-zookeeper)
 	$(if $(filter all,$(PLAN))$(findstring kubernetes,$(PLAN)),scripts/get-kubernetes)
 	$(BUILD_RELEASE) --bin kv-engines --bin compare
 	target/release/compare $(addprefix --plan ,$(patsubst all,benches/experiments,$(PLAN))) $(HOSTS:%=--hosts '%') $(AGAINST:%=--against '%') $(FLAGS)

@@ -1,4 +1,4 @@
-//! Compares engines, builds and etcd as clusters of processes. `docs/plans.md` explains how to use it.
+//! Compares engines, builds, etcd and ZooKeeper as clusters of processes. `docs/plans.md` explains how to use it.
 //!
 //! ```text
 //!   plan (TOML) ──▶ run ──▶ measure: round, cluster, load ──▶ results ──▶ analysis ──▶ report

@@ -27,6 +27,7 @@ mod ranges;
 mod round;
 mod simulated;
 mod storage;
+mod zookeeper;
 
 pub(crate) use self::aging::PausedClusters;
 pub(crate) use self::round::Round;

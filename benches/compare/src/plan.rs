@@ -69,7 +69,7 @@ pub(crate) struct Plan {
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Subject {
     pub name: String,
-    /// An engine of the program, or `etcd`.
+    /// An engine of the program, `etcd` or `zookeeper`.
     pub engine: String,
     pub program: Option<PathBuf>,
     /// The program of the load generator, if the default program cannot talk to this subject.
@@ -209,6 +209,9 @@ impl Plan {
             if subject.is_etcd() && (!options.is_empty() || protocol.is_some_and(|it| it != Protocol::Etcd)) {
                 return Err(format!("\"{name}\" is etcd, which has only flags; leave out options and protocol"));
             }
+            if subject.is_zookeeper() && (!options.is_empty() || protocol.is_some()) {
+                return Err(format!("\"{name}\" is ZooKeeper, which has only flags; leave out options and protocol"));
+            }
             if !names.insert(name.clone()) {
                 return Err(format!("two subjects are named \"{name}\"; give each its own name"));
             }
@@ -337,7 +340,16 @@ impl Subject {
         self.engine == "etcd"
     }
 
-    /// Returns the protocol with which this subject gets the load of a case.
+    pub(crate) fn is_zookeeper(&self) -> bool {
+        self.engine == "zookeeper"
+    }
+
+    /// Returns whether the nodes are a program with the flags and the APIs of `kv-service`.
+    pub(crate) fn is_engine(&self) -> bool {
+        !self.is_etcd() && !self.is_zookeeper()
+    }
+
+    /// Returns the protocol with which this subject gets the load of a case. ZooKeeper's generator ignores it.
     pub(crate) fn protocol_in(&self, case: &Case) -> Protocol {
         if self.is_etcd() { Protocol::Etcd } else { self.protocol.unwrap_or(case.protocol) }
     }

@@ -16,6 +16,9 @@ use crate::plan::{Case, Plan, Subject};
 
 /// Where `scripts/get-etcd` puts etcd.
 const ETCD_PATH: &str = "target/etcd/etcd";
+/// Where `scripts/get-zookeeper` puts the program of a node, and the load generator.
+const ZOOKEEPER_PATH: &str = "target/zookeeper/zookeeper";
+const ZOOKEEPER_GENERATOR_PATH: &str = "target/zookeeper/zookeeper-bench";
 /// Where `scripts/get-kubernetes` puts the apiserver.
 pub(crate) const APISERVER_PATH: &str = "target/kubernetes/bin/kube-apiserver";
 
@@ -71,12 +74,11 @@ impl Programs {
         let has_case_options = !unknown.is_empty();
         for subject in &plan.subjects {
             let (path, Subject { name, engine, options, .. }) = (self.path_of(subject).to_owned(), subject);
-            let remedy = if subject.is_etcd() { "run scripts/get-etcd, or set program" } else { "correct program" };
-            self.add(&path, remedy)?;
-            if let Some(generator) = &subject.generator {
-                self.add(generator, "correct generator")?;
-            }
-            if subject.is_etcd() || (options.is_empty() && !has_case_options) {
+            let fetch = format!("run scripts/get-{engine}, or set program");
+            self.add(&path, if subject.is_engine() { "correct program" } else { &fetch })?;
+            let generator = self.generator_of(subject).to_owned();
+            self.add(&generator, if subject.generator.is_some() { "correct generator" } else { &fetch })?;
+            if !subject.is_engine() || (options.is_empty() && !has_case_options) {
                 continue;
             }
             let listing = output_of(Command::new(&path).args(["engine", "options", engine, "--json"]))?;
@@ -135,11 +137,16 @@ impl Programs {
     }
 
     pub(crate) fn path_of<'a>(&'a self, subject: &'a Subject) -> &'a Path {
-        subject.program.as_deref().unwrap_or(if subject.is_etcd() { Path::new(ETCD_PATH) } else { &self.default })
+        subject.program.as_deref().unwrap_or(match subject {
+            _ if subject.is_etcd() => Path::new(ETCD_PATH),
+            _ if subject.is_zookeeper() => Path::new(ZOOKEEPER_PATH),
+            _ => &self.default,
+        })
     }
 
     pub(crate) fn generator_of<'a>(&'a self, subject: &'a Subject) -> &'a Path {
-        subject.generator.as_deref().unwrap_or(&self.default)
+        let default = if subject.is_zookeeper() { Path::new(ZOOKEEPER_GENERATOR_PATH) } else { &self.default };
+        subject.generator.as_deref().unwrap_or(default)
     }
 
     /// Returns the programs that measure a plan.

@@ -130,6 +130,10 @@ fn read_plans(arguments: &Arguments) -> Result<BTreeMap<String, Plan>, BoxError>
             }
             continue;
         }
+        if arguments.hosts.is_some() && plan.subjects.iter().any(|subject| subject.is_zookeeper()) {
+            eprintln!("{name} is left out, because ZooKeeper is measured only on this machine");
+            plan.cases.clear();
+        }
         plan.cases.retain(|case| {
             let report = |reason: &BoxError| eprintln!("{name}: \"{}\" is left out, because {reason}", case.name);
             check_hosts(arguments, case).inspect_err(report).is_ok()

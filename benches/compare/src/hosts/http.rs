@@ -8,13 +8,26 @@ use hyper::Method;
 use kv_client::{HttpClient, WriteOptions};
 use rand::RngExt;
 use serde_json::Value;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
+const EXCHANGE_BYTES_MAX: u64 = 1 << 20;
 
 /// Returns the body of a successful GET. The client library would retry with growing pauses, which would hide the
 /// moment at which a node starts to respond.
 pub(super) async fn probe(address: SocketAddr, path: &str, timeout: Duration) -> Option<String> {
     tokio::time::timeout(timeout, local_cluster::get(address, path)).await.ok()?.ok()?.ok()
+}
+
+/// Sends a text, and returns the response up to the end of the connection.
+pub(super) async fn exchange(address: SocketAddr, text: &str, timeout: Duration) -> Option<String> {
+    let exchange = async {
+        let (mut stream, mut response) = (TcpStream::connect(address).await?, String::new());
+        stream.write_all(text.as_bytes()).await?;
+        stream.take(EXCHANGE_BYTES_MAX).read_to_string(&mut response).await.map(|_| response)
+    };
+    tokio::time::timeout(timeout, exchange).await.ok()?.ok()
 }
 
 pub(super) async fn call(

@@ -67,6 +67,12 @@ pub(crate) enum Request {
         path: String,
         timeout: Duration,
     },
+    /// Sends a text over TCP, and returns the text until the other side closes, or null if that does not happen in time.
+    Exchange {
+        address: SocketAddr,
+        text: String,
+        timeout: Duration,
+    },
     /// Calls a node's HTTP API with JSON, and returns the JSON of the response.
     Call {
         address: SocketAddr,

@@ -111,6 +111,7 @@ impl Supervisor {
                 json!(blocking(path(&cluster), remove_directory).await?)
             }
             Request::Probe { address, path, timeout } => json!(http::probe(address, &path, timeout).await),
+            Request::Exchange { address, text, timeout } => json!(http::exchange(address, &text, timeout).await),
             Request::Call { address, method, path, body } => http::call(address, &method, &path, body).await?,
             Request::Put { address, key, value_bytes } => json!(http::put(address, &key, value_bytes).await?),
         })

@@ -46,7 +46,8 @@ pub(super) struct Cluster<'a> {
 
 pub(super) struct NodeProcess<'a> {
     pub host: &'a Host,
-    /// The addresses for peers, for HTTP and for etcd's API. etcd itself serves its clients at `http`.
+    /// The addresses for peers, for HTTP and for etcd's API. etcd itself serves its clients at `http`. So does
+    /// ZooKeeper, which holds its elections at `etcd`.
     pub peer: SocketAddr,
     pub http: SocketAddr,
     pub etcd: SocketAddr,

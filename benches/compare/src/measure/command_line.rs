@@ -14,7 +14,7 @@ const ETCD_QUOTA_BYTES: u64 = 8 << 30;
 /// Returns the flags that the plan gives to a node, which are all flags except its id, its addresses and its directory.
 pub(super) fn setting_flags(programs: &Programs, subject: &Subject, case: &Case, id: u64) -> Vec<String> {
     let mut flags = Vec::new();
-    if !subject.is_etcd() {
+    if subject.is_engine() {
         flags.push(format!("--engine={}", subject.engine));
         flags.extend(programs.option_flags(subject, case));
         flags.extend(case.flags.iter().chain(case.node_flags.get(&id.to_string()).into_iter().flatten()).cloned());
@@ -26,7 +26,11 @@ pub(super) fn setting_flags(programs: &Programs, subject: &Subject, case: &Case,
 impl Cluster<'_> {
     pub(super) fn command_of(&self, id: u64) -> Result<Start, BoxError> {
         let Setup { programs, subject, case, .. } = self.setup;
-        let mut arguments = if subject.is_etcd() { self.etcd_flags(id) } else { self.service_flags(id) };
+        let mut arguments = match subject {
+            _ if subject.is_etcd() => self.etcd_flags(id),
+            _ if subject.is_zookeeper() => self.zookeeper_flags(id),
+            _ => self.service_flags(id),
+        };
         arguments.extend(setting_flags(programs, subject, case, id));
         let mut environment = Vec::new();
         if let Some(disk) = self.disks.get(&id) {

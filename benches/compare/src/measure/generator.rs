@@ -18,8 +18,10 @@ use crate::results::{INTERVAL_MS, Interval};
 pub(super) const CLIENTS_DEFAULT: u64 = 64;
 /// The puts in flight while a store is aged.
 const AGING_CLIENTS: u64 = 1024;
-/// The connections over which etcd is aged. It serves a single connection with few cores.
-const AGING_ETCD_CONNECTIONS: u64 = 32;
+/// The connections over which etcd and ZooKeeper are aged. They serve a single connection with few cores.
+const AGING_CONNECTIONS: u64 = 32;
+/// The default of `--in-flight-max`.
+const OPEN_LOOP_IN_FLIGHT_MAX: u64 = 1024;
 
 /// The fields of `kv-service bench --json` that the figures need.
 #[derive(Debug, Default, Deserialize)]
@@ -140,8 +142,8 @@ impl<'a> Generators<'a> {
 /// that were acknowledged, which is at least 1.
 pub(super) async fn put_quickly(cluster: &Cluster<'_>, puts: u64) -> Result<u64, BoxError> {
     let (Setup { subject, case, .. }, hosts) = (cluster.setup, hosts_of(cluster));
-    let (protocol, connections) =
-        if subject.is_etcd() { (Protocol::Etcd, AGING_ETCD_CONNECTIONS) } else { (Protocol::Native, 1) };
+    let protocol = if subject.is_etcd() { Protocol::Etcd } else { Protocol::Native };
+    let connections = if subject.is_engine() { 1 } else { AGING_CONNECTIONS };
     let count = hosts.len() as u64;
     let reports = (0..).zip(hosts).map(async |(number, host)| {
         let mut flags = store_flags(case, number, count);
@@ -194,10 +196,12 @@ async fn start_bench(
         host.execute(Request::Start(start)).await.map(|()| process)
     };
     let ids = node.map_or_else(|| (1..=case.nodes).collect(), |id| vec![id]);
-    let address = |id| if protocol == Protocol::Etcd { cluster.nodes[id].etcd } else { cluster.nodes[id].http };
+    let uses_grpc = protocol == Protocol::Etcd && !subject.is_zookeeper();
+    let address = |id| if uses_grpc { cluster.nodes[id].etcd } else { cluster.nodes[id].http };
     let endpoints: Vec<String> = ids.iter().map(|id| format!("http://{}", address(id))).collect();
     let mut arguments = ["bench", "--json", "--keep-keys"].map(String::from).to_vec();
-    arguments.extend([format!("--protocol={}", protocol.name()), format!("--endpoints={}", endpoints.join(","))]);
+    arguments.extend((!subject.is_zookeeper()).then(|| format!("--protocol={}", protocol.name())));
+    arguments.push(format!("--endpoints={}", endpoints.join(",")));
     arguments.extend(node.map(|_| "--pin".to_owned()).into_iter().chain(flags));
     if !host.address.is_loopback() && protocol == Protocol::Native {
         // A cluster may get several loads, and each needs a new directory for its certificates.
@@ -207,6 +211,11 @@ async fn start_bench(
         arguments.push(format!("--tls-dir=../{tls}/files"));
     }
     start(name, arguments).await
+}
+
+/// Returns the maximum number of operations in flight, unless `load_flags` change it.
+pub(super) fn in_flight_max(case: &Case) -> u64 {
+    case.rate_per_s.map_or(case.clients.unwrap_or(CLIENTS_DEFAULT), |_| OPEN_LOOP_IN_FLIGHT_MAX)
 }
 
 /// Watchers check their events themselves, and stale reads cannot be checked.

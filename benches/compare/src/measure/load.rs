@@ -15,10 +15,10 @@ use scenario::Changes;
 use tokio::time::Instant;
 
 use super::cluster::Cluster;
-use super::generator::Generators;
+use super::generator::{self, Generators};
 use super::load_figures::summarize;
 use super::metrics::{Metrics, growth};
-use super::{event, leader_cpu, offered_load};
+use super::{event, leader_cpu, offered_load, zookeeper};
 use crate::figure::{Figure, Figures};
 use crate::hosts::Usage;
 use crate::plan::Case;
@@ -54,9 +54,12 @@ pub(super) async fn measure(cluster: &mut Cluster<'_>) -> Result<Point, BoxError
     // The costs of the remaining nodes are not those of the cluster.
     let operations = Some(point.figures[&Figure::Operations]).filter(|count| *count > 0.0 && !has_killed);
     after.add_costs(&mut point, &before, operations);
+    if cluster.setup.subject.is_zookeeper() {
+        zookeeper::check_syncs(&point, case.nodes, generator::in_flight_max(case))?;
+    }
     point.figures.extend(disk_bytes_per_byte_put(case, &point).map(|ratio| (Figure::DiskBytesPerBytePut, ratio)));
     let engine_us = point.leader_threads.get("main").zip(operations).map(|(main, count)| main.total_us * count);
-    let engine_us = engine_us.filter(|_| !cluster.setup.subject.is_etcd());
+    let engine_us = engine_us.filter(|_| cluster.setup.subject.is_engine());
     point.figures.extend(engine_us.map(|us| (Figure::EngineBusyShare, us / (case.window_ms * 1000) as f64)));
     add_event_figures(case, &mut point, changes)?;
     Ok(point)

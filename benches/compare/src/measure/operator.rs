@@ -19,13 +19,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The interval between campaigns. The first campaign fails if the connections are not ready.
 const CAMPAIGN_INTERVAL: Duration = Duration::from_millis(200);
 /// The time limit of a probe. A saturated node may take seconds to respond.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Cluster<'_> {
     /// Waits until all nodes follow the leader that the case asks for, and returns its id.
     pub(super) async fn elect(&self) -> Result<u64, BoxError> {
-        if self.setup.subject.is_etcd() {
-            return self.wait_for_etcd().await;
+        if !self.setup.subject.is_engine() {
+            return self.wait_for_other_system().await;
         }
         let Some(wanted) = self.setup.case.leader else { return self.wait_in_sync().await };
         for id in self.running() {
@@ -49,16 +49,24 @@ impl Cluster<'_> {
         .await
     }
 
-    async fn wait_for_etcd(&self) -> Result<u64, BoxError> {
+    /// Waits until every node of etcd or ZooKeeper has a leader, and returns its id.
+    async fn wait_for_other_system(&self) -> Result<u64, BoxError> {
         for id in self.running() {
             let has_leader = |metrics: Metrics| metrics.get("etcd_server_has_leader") == Some(1.0);
-            self.wait(async || Ok(self.try_metrics(id).await?.is_some_and(has_leader).then_some(()))).await?;
+            self.wait(async || match self.setup.subject.is_zookeeper() {
+                true => Ok(self.zookeeper_leads(id).await?.map(drop)),
+                false => Ok(self.try_metrics(id).await?.is_some_and(has_leader).then_some(())),
+            })
+            .await?;
         }
         self.wait_for_leader().await
     }
 
     /// Returns whether a node considers itself the leader.
     pub(super) async fn leads(&self, id: u64) -> Result<bool, BoxError> {
+        if self.setup.subject.is_zookeeper() {
+            return Ok(self.zookeeper_leads(id).await? == Some(true));
+        }
         Ok(match self.setup.subject.is_etcd() {
             true => self.try_metrics(id).await?.is_some_and(|it| it.get("etcd_server_is_leader") == Some(1.0)),
             false => self.status(id).await?.is_some_and(|status| status.role == RoleReply::Leader),
@@ -141,6 +149,9 @@ impl Cluster<'_> {
     }
 
     async fn try_metrics(&self, id: u64) -> Result<Option<Metrics>, BoxError> {
+        if self.setup.subject.is_zookeeper() {
+            return self.zookeeper_metrics(id).await;
+        }
         Ok(self.probe(id, "/metrics").await?.as_deref().map(Metrics::parse))
     }
 

@@ -22,6 +22,8 @@ const REAL_NODES_MAX: u64 = 9;
 /// The maximum expected number of random faults of one kind, and of the turns of a slow minority.
 const REPEATS_MAX: u64 = 100_000;
 const AGED_PUTS_MAX: u64 = 1_000_000_000;
+/// Java compiles ZooKeeper's code while it runs, so a new cluster is several times slower than it will be.
+const ZOOKEEPER_AGED_PUTS_MIN: u64 = 500_000;
 /// The smallest MTU of IPv6, which also fits QUIC's smallest datagram.
 const MTU_BYTES_MIN: u16 = 1280;
 /// The maximum length of an open tail.
@@ -316,6 +318,7 @@ impl Case {
         let check = |(holds, remedy)| if holds { Ok(()) } else { Err(remedy) };
         // The other rules calculate with the numbers that these rules bound.
         self.cluster_rules().into_iter().chain(self.load_rules(subject)).try_for_each(check)?;
+        self.zookeeper_rules().into_iter().filter(|_| subject.is_zookeeper()).try_for_each(check)?;
         let rules = self.fault_rules(subject).into_iter().chain(self.region_rules());
         rules.chain(self.own_load_rules(subject)).try_for_each(check)
     }
@@ -372,6 +375,21 @@ impl Case {
                     && self.warmup_ms.max(self.idle_ms) <= TIME_MS_MAX,
                 "use a window of 1 ms to a day, and a warm-up and an idle time of at most an hour",
             ),
+        ]
+    }
+
+    fn zookeeper_rules(&self) -> [(bool, &'static str); 3] {
+        let has_plain_load = self.watchers.is_none() && self.load_flags.is_empty() && self.backlog.is_none();
+        [
+            (
+                self.aged_puts >= ZOOKEEPER_AGED_PUTS_MIN,
+                "set aged_puts to at least 500000, so that ZooKeeper's JVM is warm",
+            ),
+            (
+                !self.has_faults() && !self.needs_relay() && self.leader.is_none(),
+                "ZooKeeper is measured without faults; leave out events, leader, links, rates and regions",
+            ),
+            (has_plain_load, "ZooKeeper gets only puts and gets; leave out watchers, backlog and load_flags"),
         ]
     }
 

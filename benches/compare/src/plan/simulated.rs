@@ -10,9 +10,10 @@ impl Plan {
     pub(crate) fn prepare_simulation(&mut self) -> Result<Vec<String>, String> {
         for subject in &self.subjects {
             let name = &subject.name;
-            if subject.is_etcd() {
+            if !subject.is_engine() {
                 return Err(format!(
-                    "\"{name}\" is etcd, which cannot be simulated; remove it, or leave out --simulated"
+                    "\"{name}\" is {}, which cannot be simulated; remove it, or leave out --simulated",
+                    subject.engine
                 ));
             }
             if subject.generator.is_some() {

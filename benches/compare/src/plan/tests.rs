@@ -66,6 +66,18 @@ fn only_cases_with_the_same_preparation_share_a_cluster() {
 }
 
 #[test]
+fn zookeeper_needs_a_warm_cluster_and_a_plain_load() {
+    let problem = |fields: &str| {
+        let text = format!("subjects = [\"raft\", \"zookeeper\"]\ndefaults = {{ {fields} }}");
+        Plan::parse(&text, &[]).err().map(|error| error.to_string())
+    };
+    assert_eq!(problem("aged_puts = 500000"), None);
+    assert!(problem("clients = 1").unwrap().contains("JVM"));
+    assert!(problem("aged_puts = 500000, leader = 1").unwrap().contains("without faults"));
+    assert!(problem("aged_puts = 500000, load_flags = [\"--window=2\"]").unwrap().contains("only puts and gets"));
+}
+
+#[test]
 fn a_plan_can_leave_out_the_second_run_of_the_baseline() {
     let [once, twice] = [true, false].map(|once| format!("subjects = [\"raft\"]\nbaseline_once = {once}"));
     let [once, twice] = [once, twice].map(|text| Plan::parse(&text, &[]).unwrap());

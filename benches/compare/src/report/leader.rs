@@ -59,8 +59,8 @@ fn row(prefix: &str, run: &Experiment, case: &Case, subject: &Subject) -> Option
     ];
     let follower = mean_threads(run, of, |it| &it.follower_threads);
     row.extend(CORES.map(|cores| match with_follower(ceiling(leader_us, &threads, cores), &follower, cores) {
-        // Go moves goroutines between threads, so etcd's threads do not show which of its work is serial.
-        _ if subject.is_etcd() => Text::new("–"),
+        // Go moves goroutines between threads, and ZooKeeper has pools, so their threads do not show the serial work.
+        _ if !subject.is_engine() => Text::new("–"),
         (limit, us) => Text::new(&Unit::Rate.show(1e6 / us)).note(&limit),
     }));
     Some(row)

@@ -10,7 +10,13 @@ use crate::analysis::BUILT_IN_ENGINES;
 use crate::estimate::POWER;
 use crate::figure::Figure;
 use crate::hosts::Machine;
+use crate::plan::Subject;
 use crate::results::{Conditions, Experiment, FailedPoint, Results};
+
+const ZOOKEEPER_DIFFERENCES: &str = "Three differences favour ZooKeeper: it runs without TLS, it keeps all data in \
+    memory, and its gets ask no quorum. They follow a sync, so they are stale only at a deposed leader. Two differences \
+    favour the engines: ZooKeeper's client library passes responses through a second thread, and the first put of a key \
+    takes two requests.";
 
 pub(super) struct Section<'a> {
     name: &'a str,
@@ -48,6 +54,9 @@ impl<'a> Section<'a> {
         document.plots(main);
         if !plan.remark.is_empty() {
             document.paragraph(Text::new(&plan.remark));
+        }
+        if plan.subjects.iter().any(Subject::is_zookeeper) {
+            document.paragraph(Text::new(ZOOKEEPER_DIFFERENCES));
         }
         let of_mode = |is_simulated| self.runs.iter().map(|it| it.1).find(|run| run.is_simulated() == is_simulated);
         if let Some((real, simulated)) = of_mode(false).zip(of_mode(true)) {

@@ -7,6 +7,7 @@ use clap::{Args, ValueEnum};
 use kv_client::protocol::Consistency;
 
 use super::etcd::EtcdSettings;
+use super::foreign::ForeignSystem;
 use super::keys::Distribution;
 use super::pacing::{Arrivals, Measured};
 use super::workload::{Mix, Sizes, Ycsb};
@@ -29,6 +30,9 @@ pub(crate) enum Protocol {
     Http,
     /// etcd's v3 API over gRPC, also of etcd itself; --endpoints are the addresses of that API
     Etcd,
+    /// The protocol of a [`ForeignSystem`]
+    #[value(skip)]
+    Foreign,
 }
 
 #[derive(Args, Clone, Debug)]
@@ -133,6 +137,8 @@ pub struct BenchArgs {
     /// Wait for a line of input before the load, and print the phases; for the program that started this process
     #[arg(long, hide = true, conflicts_with = "count")]
     pub(super) supervised: bool,
+    #[arg(skip)]
+    pub(super) foreign: Option<&'static dyn ForeignSystem>,
 }
 
 impl BenchArgs {
@@ -157,6 +163,10 @@ impl BenchArgs {
             (
                 is_etcd && (has_credentials || self.connection.tls_dir.is_some()),
                 "--protocol etcd supports neither TLS nor users; leave out --tls-dir, --user and --token",
+            ),
+            (
+                self.foreign.is_some() && (self.mix().scans > 0 || self.mix().rmws > 0),
+                "this system's load has no scans and no conditional writes; choose another --workload",
             ),
             (self.watchers.is_some() && !is_etcd, "--watchers needs etcd's API; add --protocol etcd"),
             (self.watchers.is_some() && self.value_bytes.max == 0, "--watchers needs values; raise --value-bytes"),

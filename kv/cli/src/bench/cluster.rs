@@ -7,6 +7,7 @@ use futures_util::stream::FuturesUnordered;
 
 use super::args::{BenchArgs, Protocol};
 use super::etcd::EtcdClient;
+use super::foreign::address_of;
 use crate::commands::survey::survey;
 use crate::commands::{diagnosis, one_cluster};
 use crate::error::CliError;
@@ -34,7 +35,7 @@ impl Cluster {
         }
         let mut cluster = Cluster { engine: None, leader: None, endpoints, native_addresses: Vec::new() };
         let leader = match arguments.protocol() {
-            Protocol::Etcd => cluster.ask_etcd_api(arguments).await?,
+            Protocol::Etcd | Protocol::Foreign => cluster.ask_for_leader(arguments).await?,
             Protocol::Native | Protocol::Http => cluster.ask_http_api(arguments).await?,
         };
         if let Some(at) = leader {
@@ -67,9 +68,13 @@ impl Cluster {
     }
 
     /// Returns the position of the leader's endpoint.
-    async fn ask_etcd_api(&self, arguments: &BenchArgs) -> Result<Option<usize>, CliError> {
-        let ask = async |endpoint: &String| {
-            EtcdClient::new(vec![endpoint.clone()], arguments.etcd_settings()).is_leader().await
+    async fn ask_for_leader(&self, arguments: &BenchArgs) -> Result<Option<usize>, CliError> {
+        let ask = async |endpoint: &String| match arguments.foreign {
+            Some(system) => system.is_leader(address_of(endpoint)).await,
+            None => {
+                let client = EtcdClient::new(vec![endpoint.clone()], arguments.etcd_settings());
+                client.is_leader().await.map_err(|error| error.to_string())
+            }
         };
         let mut asked: FuturesUnordered<_> =
             self.endpoints.iter().enumerate().map(async |(at, endpoint)| (at, ask(endpoint).await)).collect();
@@ -84,6 +89,10 @@ impl Cluster {
             }
         }
         match first_error {
+            Some(error) if !has_response && arguments.foreign.is_some() => Err(CliError::Failed(format!(
+                "{} does not respond ({error}); give --endpoints the addresses of the nodes' client ports",
+                self.endpoints[0]
+            ))),
             Some(error) if !has_response => Err(CliError::Failed(format!(
                 "{} does not serve etcd's API ({error}); give --endpoints the addresses of that API, such as 127.0.0.1:2379",
                 self.endpoints[0]

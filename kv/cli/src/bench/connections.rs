@@ -1,4 +1,6 @@
-//! One client interface over all three protocols.
+//! One client interface over all protocols.
+
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -11,6 +13,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use super::args::{BenchArgs, Protocol};
 use super::cluster::Cluster;
 use super::etcd::EtcdClient;
+use super::foreign::{ForeignClient, address_of, within};
 use super::outcome::{Failure, Found, Stored};
 use crate::error::CliError;
 
@@ -26,9 +29,17 @@ pub(super) enum Connections {
     /// Each native client has one connection, which carries many operations at a time.
     Native(Vec<Client>, Consistency),
     /// An HTTP client needs a connection for each operation in flight. The permits limit these operations.
-    Http { clients: Vec<HttpClient>, permits: Semaphore, read: ReadOptions },
+    Http {
+        clients: Vec<HttpClient>,
+        permits: Semaphore,
+        read: ReadOptions,
+    },
     /// Each gRPC client has one connection, which carries many operations at a time.
     Etcd(Vec<EtcdClient>),
+    Foreign {
+        clients: Vec<Box<dyn ForeignClient>>,
+        read: ReadOptions,
+    },
 }
 
 impl Connections {
@@ -51,11 +62,20 @@ impl Connections {
                     read,
                 })
             }
+            Protocol::Foreign => Connections::open_foreign(arguments, cluster).await,
             Protocol::Etcd => {
                 let client = |number| EtcdClient::new(endpoints(number), arguments.etcd_settings());
                 Ok(Connections::Etcd((0..count).map(client).collect()))
             }
         }
+    }
+
+    async fn open_foreign(arguments: &BenchArgs, cluster: &Cluster) -> Result<Connections, CliError> {
+        let Some(system) = arguments.foreign else { unreachable!("no flag selects this protocol") };
+        let connect = |number| system.connect(address_of(&cluster.endpoints_of(number, arguments)[0]));
+        let clients = stream::iter(0..arguments.connections()).map(connect).buffered(OPENING_MAX).try_collect().await;
+        let read = ReadOptions { consistency: arguments.consistency(), timeout: arguments.connection.timeout };
+        Ok(Connections::Foreign { clients: clients.map_err(CliError::Failed)?, read })
     }
 
     async fn open_native(arguments: &BenchArgs, cluster: &Cluster) -> Result<Connections, CliError> {
@@ -99,6 +119,11 @@ impl Connections {
                 Connection::Http { client, read, _permit: permits.acquire().await.ok() }
             }
             Connections::Etcd(clients) => Connection::Etcd(&clients[worker % clients.len()]),
+            Connections::Foreign { clients, read } => Connection::Foreign {
+                client: &*clients[worker % clients.len()],
+                may_be_stale: read.consistency == Consistency::Stale,
+                timeout: read.timeout,
+            },
         }
     }
 
@@ -147,6 +172,7 @@ pub(super) enum Connection<'a> {
     Native(&'a Client, Consistency),
     Http { client: &'a HttpClient, read: ReadOptions, _permit: Option<SemaphorePermit<'a>> },
     Etcd(&'a EtcdClient),
+    Foreign { client: &'a dyn ForeignClient, may_be_stale: bool, timeout: Duration },
 }
 
 impl Connection<'_> {
@@ -161,6 +187,9 @@ impl Connection<'_> {
                 item.map(|item| Found { value: item.value, mod_revision: item.mod_revision, version: item.version })
             }
             Connection::Etcd(client) => Box::pin(client.get(key)).await?,
+            Connection::Foreign { client, may_be_stale, timeout } => {
+                within(*timeout, client.get(key, *may_be_stale)).await?
+            }
         })
     }
 
@@ -172,6 +201,7 @@ impl Connection<'_> {
                 Box::pin(client.put(key.as_bytes(), value, options)).await?.into()
             }
             Connection::Etcd(client) => Box::pin(client.put(key, value, expect)).await?,
+            Connection::Foreign { client, timeout, .. } => within(*timeout, client.put(key, value)).await?,
         })
     }
 
@@ -183,6 +213,7 @@ impl Connection<'_> {
                 Box::pin(client.delete(key.as_bytes(), options)).await.map(drop)?;
             }
             Connection::Etcd(client) => Box::pin(client.delete(key)).await?,
+            Connection::Foreign { client, timeout, .. } => within(*timeout, client.delete(key)).await?,
         }
         Ok(())
     }
@@ -202,6 +233,7 @@ impl Connection<'_> {
                 Box::pin(client.scan(&request, *read)).await.map(drop)?;
             }
             Connection::Etcd(client) => Box::pin(client.scan(start, end, limit)).await?,
+            Connection::Foreign { .. } => unreachable!("the flags allow no scans"),
         }
         Ok(())
     }

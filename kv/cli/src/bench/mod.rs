@@ -22,6 +22,7 @@ mod connections;
 mod embedded;
 mod etcd;
 mod expected;
+mod foreign;
 mod history;
 mod keys;
 mod latencies;
@@ -62,6 +63,8 @@ use workload::{Operation, Workload};
 
 pub use args::BenchArgs;
 pub use embedded::EmbeddedLoad;
+pub use foreign::{ForeignClient, ForeignSystem};
+pub use outcome::{Failure, Found, Stored};
 
 /// Seeds of random numbers that belong to no worker.
 const VALUES_RNG: u64 = u32::MAX as u64;
@@ -74,6 +77,18 @@ const ARRIVALS_RNG: u64 = VALUES_RNG - 1;
 pub fn run(arguments: BenchArgs) -> LocalBoxFuture<'static, Result<(), CliError>> {
     // The caller's crate may be unoptimised, and an unboxed future would be compiled there.
     Box::pin(execute(arguments))
+}
+
+/// Works like [`run`], with the client of another system. The load consists of puts and gets.
+///
+/// # Errors
+/// The errors of [`run`].
+pub fn run_against(
+    system: &'static dyn ForeignSystem,
+    mut arguments: BenchArgs,
+) -> LocalBoxFuture<'static, Result<(), CliError>> {
+    (arguments.foreign, arguments.protocol) = (Some(system), Some(args::Protocol::Foreign));
+    run(arguments)
 }
 
 /// How long an interrupted run waits for its operations in flight.

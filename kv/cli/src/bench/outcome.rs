@@ -9,18 +9,22 @@ use serde_json::json;
 
 /// A key that was read.
 #[derive(Clone, Debug)]
-pub(super) struct Found {
-    pub(super) value: Bytes,
-    pub(super) mod_revision: u64,
-    pub(super) version: u64,
+pub struct Found {
+    /// The key's value.
+    pub value: Bytes,
+    /// The revision of the put that wrote the value.
+    pub mod_revision: u64,
+    /// The number of puts since the key was created, including the first put.
+    pub version: u64,
 }
 
 /// A put that was acknowledged.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Stored {
-    pub(super) revision: u64,
+pub struct Stored {
+    /// The put's position among all writes.
+    pub revision: u64,
     /// The key's new version, if the protocol tells it.
-    pub(super) version: Option<u64>,
+    pub version: Option<u64>,
 }
 
 impl From<Written> for Stored {
@@ -31,7 +35,7 @@ impl From<Written> for Stored {
 
 /// Why an operation failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Failure {
+pub enum Failure {
     /// The condition did not hold; nothing was changed.
     Conflict,
     /// The operation did not and will not take effect. The text is the kind under which reports count it.

@@ -51,7 +51,8 @@ impl Run<'_> {
 
     fn protocol(&self) -> String {
         let protocol: &Protocol = &self.arguments.protocol();
-        protocol.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+        let foreign = self.arguments.foreign.map(|system| system.protocol().to_owned());
+        protocol.to_possible_value().map(|value| value.get_name().to_owned()).or(foreign).unwrap_or_default()
     }
 
     fn text(&self, all: &Latencies) -> String {
