@@ -94,12 +94,10 @@ impl Pending {
 
     /// Completes requests. Ignores unknown ids, and ids from other processes.
     pub(crate) fn respond(&self, responses: impl IntoIterator<Item = (RequestId, Response)>) {
-        let mut state = self.state.lock();
-        for (id, response) in responses {
-            if id.origin == self.node
-                && id.boot == self.boot
-                && let Some(Waiter { sender, .. }) = state.take(id.sequence)
-            {
+        for (id, response) in responses.into_iter().filter(|(id, _)| id.origin == self.node && id.boot == self.boot) {
+            // Release the lock first. The client's thread may run at once, and needs the lock.
+            let waiter = self.state.lock().take(id.sequence);
+            if let Some(Waiter { sender, .. }) = waiter {
                 // The client may have given up.
                 let _ = sender.send(response);
             }
