@@ -59,7 +59,11 @@ impl SnapshotSettings {
     /// Returns the settings of one node, whose intervals differ from those of the other nodes. A fixed offset would not
     /// last: a backup of every node would align their snapshots for good.
     pub(crate) fn staggered(self, node: NodeId) -> SnapshotSettings {
-        let shorten = |interval: u64| interval - interval / 1000 * STAGGER_PER_MILLE * (node.0 % STAGGER_STEPS);
+        let shorten = |interval: u64| match interval {
+            // This value means that there is no limit.
+            u64::MAX => u64::MAX,
+            _ => interval - interval / 1000 * STAGGER_PER_MILLE * (node.0 % STAGGER_STEPS),
+        };
         SnapshotSettings { entries: shorten(self.entries), bytes: shorten(self.bytes), ..self }
     }
 }
@@ -219,6 +223,12 @@ mod tests {
             assert!(all.windows(2).all(|two| two[0].bytes + (5 << 20) <= two[1].bytes), "{all:?}");
             assert!(all[0].entries >= 80_000 && all[4].entries <= given.entries && all[4].bytes <= given.bytes);
         }
+    }
+
+    #[test]
+    fn staggering_gives_no_limit_to_snapshots_on_demand() {
+        let settings = SnapshotSettings::on_demand().staggered(NodeId(1));
+        assert_eq!((settings.entries, settings.bytes), (u64::MAX, u64::MAX));
     }
 
     #[test]

@@ -120,10 +120,11 @@ async fn entries_from_before_a_restart_count_towards_the_next_snapshot() {
     let bytes: u64 = consensus_api::records(&entries).map(|record| record.size_bytes() as u64).sum();
 
     let stores = (node.log.clone(), node.tables.clone(), node.store.clone());
-    let settings = without_tail().with(|settings| settings.bytes = bytes + 1);
+    // The stagger lowers the limit of node 1 by 2 %, which is one entry.
+    let settings = without_tail().with(|settings| settings.bytes = bytes + bytes / 10);
     let again = start_over(1, PairedTransport::pair().0, settings, stores);
-    assert_eq!(again.put(1).await, LogIndex(51));
-    until("a snapshot is taken", || again.replica.status().snapshot_index == LogIndex(51)).await;
+    assert_eq!(again.put(6).await, LogIndex(56));
+    until("a snapshot is taken", || again.replica.status().snapshot_index > LogIndex(50)).await;
 }
 
 #[tokio::test]
