@@ -102,10 +102,12 @@ pub trait SnapshotStore: Send + Sync + 'static {
     }
 
     /// Returns the manifest with which a stored snapshot leaves this node. Only its id and its checksums may differ, and
-    /// the snapshot is still [read](Self::read) by its stored id. This may take as long as reading the snapshot. The
-    /// default returns the stored manifest.
-    fn portable(&self, snapshot: &Arc<SnapshotManifest>) -> Result<Arc<SnapshotManifest>, StoreError> {
-        Ok(snapshot.clone())
+    /// the snapshot is still [read](Self::read) by its stored id. The default returns the stored manifest.
+    ///
+    /// All transfers of the node wait during a call. So a store that must read the snapshot for this manifest reads a part
+    /// in each call, and returns `None` until it has read the last part.
+    fn portable(&self, snapshot: &Arc<SnapshotManifest>) -> Result<Option<Arc<SnapshotManifest>>, StoreError> {
+        Ok(Some(snapshot.clone()))
     }
 
     /// Names the snapshots that are being sent, in place of those named before. Newer snapshots do not evict them: if

@@ -118,7 +118,7 @@ impl RocksSnapshots {
         let tables = Generation::open_to_read(&self.retained.path_of(id), &names).map_err(unreadable)?;
         tables.check_files().map_err(unreadable)?;
         let mut records = tables.cursor();
-        archive::write_header(cluster, &*self.portable_manifest(id)?, out)?;
+        archive::write_header(cluster, &*self.portable_manifest(id, u64::MAX)?.ok_or_else(missing)?, out)?;
         let mut offset = 0;
         while offset < pin.snapshot.bytes() {
             let bytes = self.read(id, offset, EXPORT_BYTES)?.ok_or_else(missing)?;
@@ -274,7 +274,7 @@ impl RocksSnapshots {
         let known = known.as_ref().map(|(directory, newest)| (directory.as_path(), &***newest));
         let mut files = manifest::list_files(taking, known, algorithm)?;
         if let Some(newest) = newest.filter(|_| algorithm == Algorithm::Sha256) {
-            self.convert(taking, &newest, &mut files)?;
+            self.convert(taking, &newest, &mut files, u64::MAX)?;
         }
         if let Some(file) = self.damaged.find(taking, &files) {
             return Err(StorageError::DamagedTables { file });
@@ -359,8 +359,8 @@ impl SnapshotStore for RocksSnapshots {
         self.take_with(Algorithm::Xxh3).inspect(|_| files::free_slowly(evicted, drop))
     }
 
-    fn portable(&self, snapshot: &Arc<SnapshotManifest>) -> Result<Arc<SnapshotManifest>, StoreError> {
-        Ok(self.portable_manifest(snapshot.id)?)
+    fn portable(&self, snapshot: &Arc<SnapshotManifest>) -> Result<Option<Arc<SnapshotManifest>>, StoreError> {
+        Ok(self.portable_manifest(snapshot.id, portable::STEP_BYTES)?)
     }
 
     fn set_in_transfer(&self, ids: &[SnapshotId]) {

@@ -101,7 +101,7 @@ impl SnapshotStore for FullSnapshots {
         self.take_with(|| self.store.take_local())
     }
 
-    fn portable(&self, snapshot: &Arc<SnapshotManifest>) -> Result<Arc<SnapshotManifest>, StoreError> {
+    fn portable(&self, snapshot: &Arc<SnapshotManifest>) -> Result<Option<Arc<SnapshotManifest>>, StoreError> {
         self.store.portable(snapshot)
     }
 

@@ -13,25 +13,38 @@ use super::checksum::{self, Algorithm, Checksum};
 use super::{RocksSnapshots, manifest};
 use crate::error::StorageError;
 
+/// One step of a transfer's preparation begins no further file once it has read this much.
+pub(super) const STEP_BYTES: u64 = 16 << 20;
+
 /// The SHA-256 of the files that were converted last, by their XXH3. Consecutive snapshots share most of their files.
 #[derive(Default)]
 pub(crate) struct Conversions(Mutex<BTreeMap<Checksum, Checksum>>);
 
 impl Conversions {
-    /// Gives each of these files in `directory` its SHA-256. Their XXH3 checksums are those of the snapshot `id`.
-    pub(super) fn convert(
+    /// Gives each of these files in `directory` its SHA-256. Their XXH3 checksums are those of the snapshot `id`. Returns
+    /// false if unread files remain after `step_bytes`; the next call continues there.
+    fn convert(
         &self,
         directory: &Path,
         id: SnapshotId,
         files: &mut [SnapshotFile],
-    ) -> Result<(), StorageError> {
-        let (mut known, mut used) = (self.0.lock(), BTreeMap::new());
+        step_bytes: u64,
+    ) -> Result<bool, StorageError> {
+        let (mut known, mut used, mut read_bytes) = (self.0.lock(), BTreeMap::new(), 0);
         for file in files.iter_mut().filter(|file| Algorithm::of(file) == Algorithm::Xxh3) {
-            let sha256 = known.get(&file.checksum).copied().map_or_else(|| verified_sha256(directory, id, file), Ok)?;
+            let sha256 = match known.get(&file.checksum) {
+                Some(sha256) => *sha256,
+                None if read_bytes >= step_bytes => return Ok(false),
+                None => {
+                    read_bytes += file.bytes;
+                    verified_sha256(directory, id, file)?
+                }
+            };
+            known.insert(file.checksum, sha256);
             used.insert(std::mem::replace(&mut file.checksum, sha256), sha256);
         }
         *known = used;
-        Ok(())
+        Ok(true)
     }
 }
 
@@ -44,26 +57,33 @@ fn verified_sha256(directory: &Path, id: SnapshotId, file: &SnapshotFile) -> Res
 }
 
 impl RocksSnapshots {
-    /// Returns the manifest of a stored snapshot with SHA-256 for every file. Deletes the snapshot if it is damaged.
-    pub(super) fn portable_manifest(&self, id: SnapshotId) -> Result<Arc<SnapshotManifest>, StorageError> {
+    /// Returns the manifest of a stored snapshot with SHA-256 for every file, or `None` if unread files remain after
+    /// `step_bytes`. Deletes the snapshot if it is damaged.
+    pub(super) fn portable_manifest(
+        &self,
+        id: SnapshotId,
+        step_bytes: u64,
+    ) -> Result<Option<Arc<SnapshotManifest>>, StorageError> {
         let pin = self.retained.pin(id).ok_or(StorageError::MissingSnapshot { id, have: 0 })?;
         if checksum::is_portable(&pin.snapshot.files) {
-            return Ok(pin.snapshot.clone());
+            return Ok(Some(pin.snapshot.clone()));
         }
         let SnapshotManifest { position, log_time, membership, mut files, .. } = (*pin.snapshot).clone();
-        self.convert(&self.retained.path_of(id), &pin.snapshot, &mut files)?;
-        manifest::new(position, log_time, membership, files).map(Arc::new)
+        let is_complete = self.convert(&self.retained.path_of(id), &pin.snapshot, &mut files, step_bytes)?;
+        is_complete.then(|| manifest::new(position, log_time, membership, files).map(Arc::new)).transpose()
     }
 
-    /// Converts files in `directory` whose XXH3 checksums are those of `source`. Deletes `source` if they do not match.
+    /// Converts files in `directory` whose XXH3 checksums are those of `source`, and returns whether it has converted all
+    /// of them. Deletes `source` if they do not match.
     pub(super) fn convert(
         &self,
         directory: &Path,
         source: &SnapshotManifest,
         files: &mut [SnapshotFile],
-    ) -> Result<(), StorageError> {
+        step_bytes: u64,
+    ) -> Result<bool, StorageError> {
         self.conversions
-            .convert(directory, source.id, files)
+            .convert(directory, source.id, files, step_bytes)
             .inspect_err(|error| self.discard_if_damaged(source.id, error))
     }
 }

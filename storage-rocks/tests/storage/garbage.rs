@@ -10,7 +10,7 @@ const MIB: u64 = 1 << 20;
 const VALUES: u64 = 160;
 
 /// Returns a MiB that cannot be compressed.
-fn noise() -> Vec<u8> {
+pub(crate) fn noise() -> Vec<u8> {
     let next = |state: &u64| Some(state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1));
     std::iter::successors(Some(1), next).take(MIB as usize).map(|state| state.to_be_bytes()[0]).collect()
 }

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use consensus_api::{SnapshotFile, SnapshotManifest, SnapshotStore, Store};
+use consensus_api::{SnapshotFile, SnapshotManifest, SnapshotStore, Store, Table, TableBatch, Tables};
 use ring::digest::{SHA256, digest};
 use storage_rocks::{RocksSnapshots, RocksStore, StorageError, check_export};
 
 use crate::disk::Disk;
+use crate::garbage::noise;
 use crate::snapshot_disk::{corrupt, index_of, write};
 
 fn with_local_snapshot(disk: &Disk) -> (RocksStore, Arc<SnapshotManifest>) {
@@ -30,7 +31,7 @@ fn a_local_snapshot_gets_sha256_only_for_a_peer_or_a_backup() {
     let disk = Disk::default();
     let (store, local) = with_local_snapshot(&disk);
     assert_eq!(files_with_sha256(&disk, &local, &local), 0);
-    let portable = store.snapshots().portable(&local).unwrap();
+    let portable = store.snapshots().portable(&local).unwrap().unwrap();
     assert_eq!(files_with_sha256(&disk, &local, &portable), local.files.len());
 
     let mut backup = Vec::new();
@@ -44,18 +45,34 @@ fn a_local_snapshot_gets_sha256_only_for_a_peer_or_a_backup() {
     // The command line compares the id of a requested snapshot with the id in its download.
     let requested = store.snapshots().take().unwrap();
     assert_eq!(files_with_sha256(&disk, &requested, &requested), requested.files.len());
-    assert_eq!(store.snapshots().portable(&requested).unwrap(), requested);
+    assert_eq!(store.snapshots().portable(&requested).unwrap(), Some(requested));
+}
+
+#[test]
+fn a_large_local_snapshot_gets_its_portable_manifest_in_steps() {
+    let disk = Disk::default();
+    let (store, mut local) = with_local_snapshot(&disk);
+    let value = noise();
+    for file in 0..3_u8 {
+        let mut batch = TableBatch::default();
+        (0..17).for_each(|key| batch.put(Table(0), vec![file, key], value.clone()));
+        store.tables().write(batch).unwrap();
+        local = store.snapshots().take_local().unwrap();
+    }
+    let steps: Vec<_> = (0..4).map(|_| store.snapshots().portable(&local).unwrap()).collect();
+    assert_eq!(steps[..2], [None, None]);
+    assert_eq!(files_with_sha256(&disk, &local, steps[3].as_ref().unwrap()), local.files.len());
 }
 
 #[test]
 fn a_local_snapshot_survives_a_restart_and_has_the_same_portable_id() {
     let disk = Disk::default();
     let (store, local) = with_local_snapshot(&disk);
-    let portable = store.snapshots().portable(&local).unwrap();
+    let portable = store.snapshots().portable(&local).unwrap().unwrap();
     drop(store);
     let store = disk.open_store().unwrap();
     assert_eq!(store.snapshots().list().unwrap(), std::slice::from_ref(&local));
-    assert_eq!(store.snapshots().portable(&local).unwrap(), portable);
+    assert_eq!(store.snapshots().portable(&local).unwrap().unwrap(), portable);
 }
 
 #[test]

@@ -86,17 +86,9 @@ impl<N: SnapshotStore + ?Sized> TransferManager<N> {
             self.actions.take = true;
             return;
         };
-        let portable = match self.store.portable(manifest) {
-            Ok(portable) => portable,
-            Err(error) => {
-                tracing::warn!(to = request.to.0, %error, "snapshot not read");
-                self.cooldowns.insert(request.to, now + self.settings.cooldown);
-                return self.mark_unusable(manifest.id);
-            }
-        };
         let (index, bytes) = (manifest.position.index.0, manifest.bytes());
         tracing::info!(to = request.to.0, index, bytes, "sending a snapshot");
-        let sender = SnapshotSender::new(request.to, manifest.clone(), self.settings.clone(), now).offering(portable);
+        let sender = SnapshotSender::new(request.to, manifest.clone(), self.settings.clone(), now);
         self.sending.insert(request.to, sender);
         self.update_store();
     }

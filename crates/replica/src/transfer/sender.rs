@@ -7,18 +7,25 @@
 //!     └─────────── no progress: timeout ───────────┘         peer timeout, or Rejected: failed
 //! ```
 //!
+//! Before the first offer, the store prepares the snapshot's [portable](SnapshotStore::portable) manifest in steps. The
+//! transfer already keeps the snapshot and the log after it then, or newer snapshots could replace a large snapshot.
+//!
 //! Only the response to an offer lowers the acknowledged offset. While streaming, an older `Have` is a late message,
 //! and a repeated `Have` means that the chunk at its offset is missing. A `Have` that advances never rewinds:
 //! on a link that needs longer than the timeout for one chunk, the whole window would be sent again for each chunk.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
-use consensus_api::{LogIndex, MonoTime, NodeId, SnapshotId, SnapshotManifest, SnapshotStore};
+use consensus_api::{LogIndex, MonoTime, NodeId, SnapshotId, SnapshotManifest, SnapshotStore, StoreError};
 
 use super::TransferSettings;
 use super::message::{RejectReason, TransferMessage};
 use super::rate::Rate;
+
+/// The pause between two steps of the preparation, in which the thread serves the other transfers.
+const PREPARATION_PAUSE: Duration = Duration::from_millis(5);
 
 /// The result of a finished transfer, as the sender sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +44,13 @@ pub enum TransferOutcome {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    Offering { offered_at: Option<MonoTime> },
+    /// `next_step_at` is `None` right after a step, whose end only the next call knows.
+    Preparing {
+        next_step_at: Option<MonoTime>,
+    },
+    Offering {
+        offered_at: Option<MonoTime>,
+    },
     Streaming,
 }
 
@@ -78,7 +91,7 @@ impl SnapshotSender {
             bytes: manifest.bytes(),
             manifest,
             settings,
-            phase: Phase::Offering { offered_at: None },
+            phase: Phase::Preparing { next_step_at: Some(now) },
             confirmed: 0,
             next: 0,
             expected_repeats: BTreeSet::new(),
@@ -86,12 +99,6 @@ impl SnapshotSender {
             last_progress: now,
             outcome: None,
         }
-    }
-
-    /// Offers the snapshot with its [portable](SnapshotStore::portable) manifest. Call this before the first message.
-    #[must_use]
-    pub fn offering(self, manifest: Arc<SnapshotManifest>) -> SnapshotSender {
-        SnapshotSender { manifest, ..self }
     }
 
     /// Returns the snapshot's id in the local store.
@@ -149,6 +156,9 @@ impl SnapshotSender {
         rate: &mut Rate,
         store: &N,
     ) -> Option<TransferMessage> {
+        if self.outcome.is_none() && !self.prepare(now, store) {
+            return None;
+        }
         if self.outcome.is_none() && now.since(*self.last_active.get_or_insert(now)) >= self.settings.peer_timeout {
             self.outcome = Some(TransferOutcome::Silent);
         }
@@ -166,8 +176,28 @@ impl SnapshotSender {
                 Some(TransferMessage::Offer { manifest: (*self.manifest).clone() })
             }
             Phase::Streaming if self.has_capacity() && rate.is_free(now) => self.chunk(now, rate, store),
-            Phase::Streaming => None,
+            Phase::Preparing { .. } | Phase::Streaming => None,
         }
+    }
+
+    /// Runs a step of the preparation if it is due. Returns whether the manifest is ready.
+    fn prepare<N: SnapshotStore + ?Sized>(&mut self, now: MonoTime, store: &N) -> bool {
+        let Phase::Preparing { next_step_at } = &mut self.phase else { return true };
+        if now < *next_step_at.get_or_insert(now + PREPARATION_PAUSE) {
+            return false;
+        }
+        *next_step_at = None;
+        match store.portable(&self.manifest) {
+            Ok(Some(portable)) => (self.manifest, self.phase) = (portable, Phase::Offering { offered_at: None }),
+            Ok(None) => {}
+            Err(error) => self.on_unreadable(&error),
+        }
+        matches!(self.phase, Phase::Offering { .. })
+    }
+
+    fn on_unreadable(&mut self, error: &StoreError) {
+        tracing::warn!(to = self.to.0, %error, "snapshot not read");
+        self.outcome = Some(TransferOutcome::Unreadable);
     }
 
     fn chunk<N: SnapshotStore + ?Sized>(
@@ -181,8 +211,7 @@ impl SnapshotSender {
         let bytes = match store.read(self.stored_id, offset, rest.min(self.settings.chunk_bytes)) {
             Ok(bytes) => bytes.filter(|bytes| !bytes.is_empty()),
             Err(error) => {
-                tracing::warn!(to = self.to.0, %error, "snapshot not read");
-                self.outcome = Some(TransferOutcome::Unreadable);
+                self.on_unreadable(&error);
                 return None;
             }
         };
@@ -203,6 +232,7 @@ impl SnapshotSender {
         }
         let again = self.settings.offer_timeout;
         let due = match self.phase {
+            Phase::Preparing { next_step_at } => next_step_at.unwrap_or_default(),
             Phase::Offering { offered_at } => offered_at.map_or(MonoTime::default(), |at| at + again),
             Phase::Streaming if self.has_capacity() => rate.free_at().min(self.last_progress + again),
             Phase::Streaming => self.last_progress + again,

@@ -298,12 +298,21 @@ fn the_store_of_the_sender_learns_of_a_failed_installation_before_its_next_snaps
 #[test]
 fn a_snapshot_leaves_with_its_portable_manifest_however_long_that_takes_to_prepare() {
     let store = Arc::new(UncheckedStore::default());
-    store.use_local_ids();
+    store.use_local_ids(0);
     let stored = store.keep(100, 3000);
-    let portable = store.portable(&stored).unwrap();
+    let portable = store.portable(&stored).unwrap().unwrap();
+    store.use_local_ids(4);
     let mut manager = TransferManager::new(store, settings(), LogIndex(100));
     manager.send_snapshot(AT_START, SendSnapshot { to: NodeId(2), at_least: LogIndex(100) });
-    let later = AT_START + 2 * settings().peer_timeout;
+    let mut later = AT_START;
+    for _ in 0..3 {
+        assert_eq!((manager.in_transfer(), manager.log_needed_from(later)), (vec![stored.id], Some(LogIndex(100))));
+        assert_eq!(manager.poll(later).messages, []);
+        later = later + settings().peer_timeout;
+        assert_eq!(manager.poll(later).messages, []);
+        assert!(manager.deadline() > later, "the thread has no time for other tasks");
+        later = manager.deadline();
+    }
     assert_eq!(manager.poll(later).messages, [(NodeId(2), TransferMessage::Offer { manifest: (*portable).clone() })]);
     assert_eq!(manager.in_transfer(), [stored.id]);
     manager.on_message(later, NodeId(2), TransferMessage::Have { id: portable.id, offset: 0 });

@@ -39,6 +39,7 @@ pub struct UncheckedStore {
     full: AtomicBool,
     failed_installs: AtomicU64,
     has_local_ids: AtomicBool,
+    preparation_steps: Mutex<u32>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -63,8 +64,9 @@ impl UncheckedStore {
         self.full.store(full, Ordering::SeqCst);
     }
 
-    /// Lets snapshots leave the store under another id.
-    pub fn use_local_ids(&self) {
+    /// Lets snapshots leave the store under another id, after this many further steps of preparation.
+    pub fn use_local_ids(&self, steps: u32) {
+        *self.preparation_steps.lock().unwrap() = steps;
         self.has_local_ids.store(true, Ordering::SeqCst);
     }
 
@@ -87,9 +89,11 @@ impl SnapshotStore for UncheckedStore {
         Err(Failure("the test takes them").into())
     }
 
-    fn portable(&self, snapshot: &Arc<SnapshotManifest>) -> Result<Arc<SnapshotManifest>, StoreError> {
+    fn portable(&self, snapshot: &Arc<SnapshotManifest>) -> Result<Option<Arc<SnapshotManifest>>, StoreError> {
         let id = SnapshotId(snapshot.id.0 + 1_000_000 * u128::from(self.has_local_ids.load(Ordering::SeqCst)));
-        Ok(Arc::new(SnapshotManifest { id, ..(**snapshot).clone() }))
+        let mut steps = self.preparation_steps.lock().unwrap();
+        *steps = steps.saturating_sub(1);
+        Ok((*steps == 0).then(|| Arc::new(SnapshotManifest { id, ..(**snapshot).clone() })))
     }
 
     fn set_in_transfer(&self, _: &[SnapshotId]) {}
