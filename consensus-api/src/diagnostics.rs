@@ -13,7 +13,7 @@ pub struct Diagnostics {
     pub round_trips: BTreeMap<NodeId, Duration>,
     /// How long the links and the hold of local reads delay a proposal of this node, or `None` without measurements.
     pub proposal_delay: Option<Duration>,
-    /// At the leader, the calculated mean latency of a put for each voter, if that voter led.
+    /// At the leader, the calculated mean latency of a put for each voter that has measured its links, if that voter led.
     pub put_latencies: BTreeMap<NodeId, Duration>,
     /// At the leader, why it keeps the leadership.
     pub leader_reason: Option<LeaderReason>,

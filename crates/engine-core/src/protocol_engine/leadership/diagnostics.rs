@@ -1,8 +1,9 @@
 //! Tells an operator what this node has measured, and why it leads.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::{Diagnostics, LeaderReason, Membership, Protocol};
+use consensus_api::{Diagnostics, LeaderReason, Membership, NodeId, Protocol};
 
 use super::REPLACE_SLOW_LEADER;
 use crate::ProtocolEngine;
@@ -11,8 +12,8 @@ impl<P: Protocol> ProtocolEngine<P> {
     pub(crate) fn describe_placement(&self) -> Diagnostics {
         let (me, members) = (self.config.node, self.protocol.status().membership);
         let peers = || self.measurements.recent(self.now, self.config.timing.election_timeout);
-        let (round_trips, workload) =
-            (peers().map(|(node, it)| (node, it.round_trip())).collect(), self.workload(&members));
+        let round_trips: BTreeMap<_, _> = peers().map(|(node, it)| (node, it.round_trip())).collect();
+        let workload = self.workload(&members);
         let own = workload.score(me, &round_trips);
         let scores = || peers().filter_map(|(node, it)| Some((node, workload.score(node, &it.round_trips_with(me))?)));
         if !self.is_leader() {
@@ -21,9 +22,15 @@ impl<P: Protocol> ProtocolEngine<P> {
                 .map(|(node, score)| round_trips.get(&node).unwrap_or(&Duration::ZERO).saturating_add(score.commit));
             return Diagnostics { round_trips, proposal_delay: delay, ..Diagnostics::default() };
         }
+        // Nearby followers do not measure their links, and a score counts such a link as broken.
+        let has_measured = |node: &NodeId| {
+            let theirs = &self.measurements.peers[node].last.round_trips;
+            round_trips.keys().all(|other| other == node || theirs.contains_key(other))
+        };
+        let known = scores().filter(|(node, _)| has_measured(node)).chain(own.map(|score| (me, score)));
         Diagnostics {
             proposal_delay: own.map(|score| score.commit),
-            put_latencies: scores().chain(own.map(|score| (me, score))).map(|(node, it)| (node, it.put)).collect(),
+            put_latencies: known.map(|(node, it)| (node, it.put)).collect(),
             leader_reason: Some(self.leader_reason(&members)),
             round_trips,
             local_reads: None,
