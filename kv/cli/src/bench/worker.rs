@@ -27,8 +27,9 @@ use crate::error::CliError;
 
 /// A worker's pause after a failure, so that a cluster without a leader is not flooded.
 const PAUSE: Duration = Duration::from_millis(20);
-/// The run ends if one worker fails so often before or after the load.
+/// Before or after the load, a worker gives up after this many failures, or if one key fails for this long.
 const FAILURES_MAX: u32 = 100;
+const KEY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What all workers share.
 pub(super) struct WorkerPool {
@@ -116,9 +117,10 @@ impl Worker<'_> {
             // In the head of the loop, the borrow would last until the operation has finished.
             let next = keys.borrow_mut().next();
             let Some(key) = next else { return Ok(()) };
+            let deadline = Instant::now() + KEY_TIMEOUT;
             while let (_, Err(failure)) = self.execute(operation(key)).await {
                 failures += 1;
-                if failures >= FAILURES_MAX {
+                if failures >= FAILURES_MAX || Instant::now() >= deadline {
                     return Err(CliError::Failed(format!(
                         "a key could not be written before the load, or read or removed after it (the last failure: \
                          {}); check the cluster with 'kv-service status'",
