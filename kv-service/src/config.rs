@@ -116,7 +116,7 @@ impl NodeConfig {
             return Err(engines::none_chosen());
         }
         let engine_options = settings.engine_options.clone().unwrap_or_default();
-        engine.map(|engine| engine_options::parse(engine, &engine_options)).transpose()?;
+        let given_options = engine.map(|engine| engine_options::parse(engine, &engine_options)).transpose()?;
         let store = settings.store.as_deref().map(StoreKind::parse).transpose()?.unwrap_or_default();
         if store.is_volatile() && settings.data_dir.is_some() {
             return usage(format!("data in memory has no --data-dir; leave it out, or use {}", store::DISK));
@@ -127,6 +127,7 @@ impl NodeConfig {
         let reads = read_mode(settings.reads.as_deref().unwrap_or("index"), engine)?;
         engine_options::check_reads(reads, &engine_options)?;
         let timing = timing(&settings, reads)?;
+        given_options.map(|options| quorate::engine::check_settings(&options, &timing)).transpose()?;
         let pods = PodsConfig::check(&settings)?;
         let node = NodeId(in_range("id", settings.id.unwrap_or(1), 1, u64::MAX)?);
         let Addresses { listen, http, advertise, advertise_http, etcd, advertise_etcd, http_names, peers, join } =

@@ -8,6 +8,7 @@ use consensus_api::Protocol;
 pub use consensus_api::{EngineName, EngineStatus, Era, Event, Member, Membership, Role};
 use engine_core::ProtocolEngine;
 pub use engine_core::Switchable;
+pub use engine_core::direct_acks::check_settings;
 use engine_multipaxos::MultiPaxosProtocol;
 use engine_quepaxa::QuePaxaProtocol;
 use engine_raft::RaftProtocol;

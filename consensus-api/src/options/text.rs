@@ -33,7 +33,7 @@ pub enum OptionError {
     /// An option on which all members must agree differs from the cluster's value.
     #[error(
         "the engine option {name} is {given}, but this cluster was bootstrapped with {agreed}, and all members must \
-         agree on it; leave it out, or restore a backup into a new cluster"
+         agree on it; set it to {agreed}, or restore a backup into a new cluster"
     )]
     Disagrees {
         /// The name of the option.

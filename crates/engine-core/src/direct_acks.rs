@@ -35,7 +35,7 @@ use crate::local_reads::LOCAL_READS_HOLD_MS;
 /// square of the number of members. [Local reads](crate::local_reads) include it.
 pub const DIRECT_ACKS: EngineOption = EngineOption {
     name: "direct-acks",
-    help: "Voters acknowledge entries to all members, which saves a follower one message delay. It is for distant regions.",
+    help: "Voters acknowledge entries to all members, which saves a distant follower one message delay. Local reads always do so.",
     kind: OptionKind::Bool { default: false },
     must_agree: false,
 };

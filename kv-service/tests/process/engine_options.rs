@@ -168,7 +168,7 @@ async fn direct_acknowledgements_are_refused_together_with_leases(engine: &'stat
     for flags in [&["--engine-option", "direct-acks=true"][..], &LOCAL_READS] {
         let mut cluster = Cluster::new(engine, 1, &[flags, &["--reads", "lease"]].concat());
         run(&mut cluster.command(1, &cluster.data_dir(1))).fails(2, &["conflicts with lease reads"]);
-        // No cluster with these options was bootstrapped.
+        assert!(!cluster.data_dir(1).exists());
         cluster.flags.clear();
         cluster.start_all().await;
         assert_eq!(cluster.wait_until_up(1).await.local_reads, None);
@@ -196,8 +196,17 @@ async fn status_shows_the_round_trips_and_why_the_leader_leads(engine: &'static 
     assert!(text.contains("mean put if it led") && text.contains(&format!("Node {leader} leads because")), "{text}");
 }
 
+async fn status_calculates_no_put_from_links_that_were_not_measured(engine: &'static str) {
+    let cluster = Cluster::start_with(engine, 3, &[]).await;
+    let leader = cluster.leader().await;
+    cluster.wait_for_status(leader, "it has measured its peers", |it| it.placement.round_trips_us.len() == 2).await;
+    let puts_us = cluster.wait_until_up(leader).await.placement.put_latencies_us;
+    assert!(puts_us.values().all(|put_us| *put_us < 1_000_000), "{puts_us:?}");
+}
+
 tests!(
     each_engine: [
+        status_calculates_no_put_from_links_that_were_not_measured,
         a_node_joins_a_cluster_with_local_reads_only_if_it_names_their_options,
         status_shows_the_round_trips_and_why_the_leader_leads,
         options_are_listed_and_checked_without_a_cluster,
