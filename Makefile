@@ -120,6 +120,7 @@ Other checks, and releases:
   make schemathesis      test the HTTP API against its OpenAPI document [ENGINE=name]
   make test-variation    test, draw and compare a variation of Raft outside the repository
   make test-features     test the library with each set of its features
+  make pgo               build target/release/kv-service with profile-guided optimisation, as for packages
   make deb               build a Debian package in target/debian; needs cargo-deb
   make dist              build a release in target/packages; needs cargo-deb
   make test-dist         install and use that release; needs root [STEPS='programs chart crates']
@@ -210,10 +211,13 @@ test-embedding: deps
 	scripts/test-embedding
 
 # CONTRIBUTING.md has the steps of a release.
-.PHONY: dist-program dist test-dist record-release
-dist-program: deps
+.PHONY: pgo dist-program dist test-dist record-release
+pgo: deps
+	scripts/build-pgo $(BUILD_RELEASE) --bin kv-service
+
+dist-program:
 	@scripts/check-dist-flags
-	$(BUILD_RELEASE) --bin kv-service
+	$(MAKE) pgo
 
 deb: dist-program
 	scripts/build-deb
