@@ -123,7 +123,11 @@ impl<'a> Round<'a> {
         if cases[0].ranges.is_some() || cases[0].storage.is_some() {
             ranges::write_keys(cluster).await?;
         }
+        let needs_warm_up = cluster.setup.subject.is_zookeeper() && !cluster.is_aged;
         aging::age(cluster).await?;
+        if needs_warm_up {
+            super::zookeeper::warm_up(cluster, cases).await?;
+        }
         sleep(Duration::from_millis(cases[0].idle_ms)).await;
         let mut points = Vec::new();
         for case in cases {

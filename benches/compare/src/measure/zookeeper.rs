@@ -1,17 +1,24 @@
 //! ZooKeeper as a subject: its settings, its state, and the check that it syncs. Its nodes respond to commands of four
 //! letters at their client port.
 
+use std::time::{Duration, Instant};
+
 use compare::BoxError;
 
 use super::cluster::Cluster;
+use super::load;
 use super::metrics::Metrics;
 use super::operator::PROBE_TIMEOUT;
 use crate::figure::Figure;
 use crate::hosts::Request;
+use crate::plan::Case;
 use crate::results::Point;
 
+/// How long a new cluster runs the loads of its cases before they are measured.
+const WARM_UP: Duration = Duration::from_secs(90);
+
 /// All settings that affect the speed have their default values.
-const SETTINGS: [&str; 7] = [
+const SETTINGS: [&str; 6] = [
     "tickTime=2000",
     // A cluster is paused between its rounds, and must not take that for a failure.
     "initLimit=10000",
@@ -20,7 +27,6 @@ const SETTINGS: [&str; 7] = [
     "maxClientCnxns=0",
     "admin.enableServer=false",
     "4lw.commands.whitelist=srvr,mntr",
-    "dataDir=.",
 ];
 
 impl Cluster<'_> {
@@ -49,6 +55,18 @@ impl Cluster<'_> {
         let (node, text) = (&self.nodes[&id], command.to_owned());
         node.host.request(Request::Exchange { address: node.http, text, timeout: PROBE_TIMEOUT }).await
     }
+}
+
+/// Lets Java compile the code that these cases use. Aging alone does not, because it has few connections and no gets: after
+/// it, ZooKeeper served a third of the puts of a warm cluster.
+pub(super) async fn warm_up<'a>(cluster: &mut Cluster<'a>, cases: &'a [Case]) -> Result<(), BoxError> {
+    eprintln!("  {}: warming the JVM", cluster.setup.subject.name);
+    let end = Instant::now() + WARM_UP;
+    for case in cases.iter().cycle().take_while(|_| Instant::now() < end) {
+        cluster.setup.case = case;
+        load::measure(cluster).await?;
+    }
+    Ok(())
 }
 
 /// Fails unless a majority of the nodes can have synced every put. One sync covers at most the `in_flight` operations.
