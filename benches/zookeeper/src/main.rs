@@ -1,7 +1,7 @@
 //! `kv-service bench` for ZooKeeper: `zookeeper-bench bench --endpoints 127.0.0.1:2181`. `compare` runs it for the
 //! subject `zookeeper`.
 //!
-//! A key is a node below the root. A revision is a zxid.
+//! A key is a node below [`PARENT`]. A revision is a zxid.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -14,6 +14,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use zookeeper_client::{Acls, Client, CreateMode, Error, Stat};
 
+/// ZooKeeper keeps metrics for each child of the root. With 20,000 keys there, its command `mntr` returned several MB, and
+/// took a third of the CPU time of a measurement.
+const PARENT: &str = "/keys";
 /// The longest session that ZooKeeper grants by default.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(40);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -72,7 +75,7 @@ struct Session(Client);
 impl ForeignClient for Session {
     fn get(&self, key: String, may_be_stale: bool) -> LocalBoxFuture<'_, Result<Option<Found>, Failure>> {
         Box::pin(async move {
-            let path = format!("/{key}");
+            let path = format!("{PARENT}/{key}");
             // The library queues a request at once, and a session executes its requests in order. So both share a round trip.
             let (sync, read) = ((!may_be_stale).then(|| self.0.sync(&path)), self.0.get_data(&path));
             if let Some(sync) = sync {
@@ -90,11 +93,16 @@ impl ForeignClient for Session {
 
     fn put(&self, key: String, value: Bytes) -> LocalBoxFuture<'_, Result<Stored, Failure>> {
         Box::pin(async move {
-            let path = format!("/{key}");
+            let path = format!("{PARENT}/{key}");
             let mut written = self.0.set_data(&path, &value, None).await;
             if written == Err(Error::NoNode) {
                 let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
-                written = self.0.create(&path, &value, &options).await.map(|(stat, _)| stat);
+                let create = async || self.0.create(&path, &value, &options).await.map(|(stat, _)| stat);
+                written = create().await;
+                if written == Err(Error::NoNode) {
+                    self.0.mkdir(PARENT, &options).await.map_err(failure)?;
+                    written = create().await;
+                }
             }
             if written == Err(Error::NodeExists) {
                 written = self.0.set_data(&path, &value, None).await;
@@ -105,7 +113,7 @@ impl ForeignClient for Session {
 
     fn delete(&self, key: String) -> LocalBoxFuture<'_, Result<(), Failure>> {
         Box::pin(async move {
-            match self.0.delete(&format!("/{key}"), None).await {
+            match self.0.delete(&format!("{PARENT}/{key}"), None).await {
                 Ok(()) | Err(Error::NoNode) => Ok(()),
                 Err(error) => Err(failure(error)),
             }

@@ -15,7 +15,7 @@ use crate::plan::Case;
 use crate::results::Point;
 
 /// How long a new cluster runs the loads of its cases before they are measured.
-const WARM_UP: Duration = Duration::from_secs(90);
+const WARM_UP: Duration = Duration::from_secs(60);
 
 /// All settings that affect the speed have their default values.
 const SETTINGS: [&str; 6] = [
@@ -57,8 +57,7 @@ impl Cluster<'_> {
     }
 }
 
-/// Lets Java compile the code that these cases use. Aging alone does not, because it has few connections and no gets: after
-/// it, ZooKeeper served a third of the puts of a warm cluster.
+/// Lets Java compile the code that these cases use. Aging alone does not, because it has few connections and no gets.
 pub(super) async fn warm_up<'a>(cluster: &mut Cluster<'a>, cases: &'a [Case]) -> Result<(), BoxError> {
     eprintln!("  {}: warming the JVM", cluster.setup.subject.name);
     let end = Instant::now() + WARM_UP;
