@@ -24,7 +24,10 @@ fn has_rocksdb() -> bool {
 /// Describes the build for `--version`, which the reports of `make compare` record.
 fn describe_release(cpu_features: &str) -> String {
     let mut description = format!("release build: opt-level {}", variable("OPT_LEVEL"));
-    if !variable("CARGO_ENCODED_RUSTFLAGS").is_empty() {
+    let flags = variable("CARGO_ENCODED_RUSTFLAGS");
+    if flags.starts_with("-Cprofile-use=") && !flags.contains('\x1f') {
+        description += ", profile-guided";
+    } else if !flags.is_empty() {
         description += ", custom RUSTFLAGS";
     }
     if has_rocksdb() {
