@@ -20,7 +20,8 @@ impl RequestTimers {
         RequestTimers { service, open: BTreeMap::new() }
     }
 
-    pub(super) fn start(&mut self, requests: &[ClientRequest], now: Instant) {
+    pub(super) fn start(&mut self, requests: &[ClientRequest]) {
+        let now = Instant::now();
         self.open.extend(requests.iter().map(|numbered| (numbered.id, (operation(&numbered.request), now))));
     }
 
