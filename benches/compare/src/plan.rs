@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 
 use compare::BoxError;
 use kv_client::protocol::OptionValueReply;
-pub(crate) use scenario::{OpenTail, Protocol};
+pub(crate) use scenario::{ClientApi, OpenTail};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::case::Case;
@@ -81,7 +81,7 @@ pub(crate) struct Subject {
     pub options: BTreeMap<String, OptionValueReply>,
     pub flags: Vec<String>,
     /// The protocol of the load, in place of the case's protocol.
-    pub protocol: Option<Protocol>,
+    pub protocol: Option<ClientApi>,
 }
 
 /// The figure and the case that the summary shows.
@@ -210,7 +210,7 @@ impl Plan {
             if engine.is_empty() {
                 return Err(format!("the subject \"{name}\" has no engine; add one"));
             }
-            if subject.is_etcd() && (!options.is_empty() || protocol.is_some_and(|it| it != Protocol::Etcd)) {
+            if subject.is_etcd() && (!options.is_empty() || protocol.is_some_and(|it| it != ClientApi::Etcd)) {
                 return Err(format!("\"{name}\" is etcd, which has only flags; leave out options and protocol"));
             }
             if subject.is_zookeeper() && (!options.is_empty() || protocol.is_some()) {
@@ -357,7 +357,7 @@ impl Subject {
     }
 
     /// Returns the protocol with which this subject gets the load of a case. ZooKeeper's generator ignores it.
-    pub(crate) fn protocol_in(&self, case: &Case) -> Protocol {
-        if self.is_etcd() { Protocol::Etcd } else { self.protocol.unwrap_or(case.protocol) }
+    pub(crate) fn protocol_in(&self, case: &Case) -> ClientApi {
+        if self.is_etcd() { ClientApi::Etcd } else { self.protocol.unwrap_or(case.protocol) }
     }
 }

@@ -33,7 +33,7 @@ pub struct Scenario {
     /// The bytes per second that each node can send to all its peers together.
     pub node_rate_bytes_per_s: Option<u64>,
     /// The client protocol of all loads.
-    pub protocol: Protocol,
+    pub protocol: ClientApi,
     /// One load for each group of clients.
     pub loads: Vec<Load>,
     /// The time without a load, once the links are set.
@@ -55,7 +55,7 @@ pub struct Scenario {
 /// A protocol of clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Protocol {
+pub enum ClientApi {
     /// The protocol of the Rust client.
     Native,
     /// The HTTP API.
@@ -64,13 +64,13 @@ pub enum Protocol {
     Etcd,
 }
 
-impl Protocol {
+impl ClientApi {
     /// Returns the name that plans and flags use.
     pub fn name(self) -> &'static str {
         match self {
-            Protocol::Native => "native",
-            Protocol::Http => "http",
-            Protocol::Etcd => "etcd",
+            ClientApi::Native => "native",
+            ClientApi::Http => "http",
+            ClientApi::Etcd => "etcd",
         }
     }
 }

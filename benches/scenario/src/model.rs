@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::Protocol;
+use crate::ClientApi;
 
 /// The maximum of each time in its unit.
 const TIME_MAX: u64 = 100_000_000;
@@ -63,11 +63,11 @@ pub struct ClientCosts {
 
 impl ProtocolCosts {
     /// Returns the costs of one protocol.
-    pub fn of(&self, protocol: Protocol) -> ClientCosts {
+    pub fn of(&self, protocol: ClientApi) -> ClientCosts {
         match protocol {
-            Protocol::Native => self.native,
-            Protocol::Http => self.http,
-            Protocol::Etcd => self.etcd,
+            ClientApi::Native => self.native,
+            ClientApi::Http => self.http,
+            ClientApi::Etcd => self.etcd,
         }
     }
 }

@@ -6,7 +6,7 @@ use kv_cli::CliError;
 use kv_cli::bench::EmbeddedLoad;
 use runtime::simulation::Process;
 use runtime::task::JoinHandle;
-use scenario::{ClientCosts, Failure, Load, Protocol, Route};
+use scenario::{ClientApi, ClientCosts, Failure, Load, Route};
 use serde_json::Value;
 use service_simulator::Port;
 use service_simulator::tcp::Host;
@@ -22,7 +22,7 @@ pub(crate) struct PreparedLoad {
 
 impl Simulation<'_> {
     pub(crate) async fn prepare_load(&self, number: usize, Load { flags, route }: &Load) -> Simulated<PreparedLoad> {
-        let port = if self.scenario.protocol == Protocol::Etcd { Port::Etcd } else { Port::Http };
+        let port = if self.scenario.protocol == ClientApi::Etcd { Port::Etcd } else { Port::Http };
         let (addresses, routing) = match *route {
             Route::Node(node) => (vec![self.cluster.address(self.id(node), port)], Some("--pin")),
             Route::Spread => (self.cluster.addresses(port), Some("--spread")),

@@ -6,7 +6,7 @@ use consensus_api::NodeId;
 use kv_api::{Command, Operation, Txn};
 use kv_relay::Faults;
 use runtime::time::{Instant, sleep, timeout};
-use scenario::{OpenTail, Outcome, Protocol};
+use scenario::{ClientApi, OpenTail, Outcome};
 
 use crate::point::PREPARATION_MAX;
 use crate::simulation::{Simulated, Simulation, unless_unfit, wait};
@@ -26,7 +26,7 @@ impl Simulation<'_> {
         let (before, since) = (self.node_counts(), Instant::now());
         self.campaign(SUCCESSOR).await?;
         // The request to campaign and the put each take a round trip of their client.
-        let client_us = self.scenario.model.clients.of(Protocol::Http).round_trip_us;
+        let client_us = self.scenario.model.clients.of(ClientApi::Http).round_trip_us;
         self.put_at_successor().await?;
         let first_put_us = Some(since.elapsed().as_micros() as u64 + client_us);
         self.wait_in_sync().await?;

@@ -24,7 +24,7 @@ use crate::certificates::Certificates;
 use crate::memory::MemoryBudget;
 use connections::Connections;
 use threads::PortThreads;
-use tls::{Protocol, TlsPolicy};
+use tls::{Alpn, TlsPolicy};
 
 pub use anonymous_memory::AnonymousMemory;
 pub use connections::{Busy, Connection, CountedBody};
@@ -138,7 +138,7 @@ impl Listener {
     /// # Errors
     /// The operating system's error if the address cannot be bound or the threads cannot be started.
     pub async fn bind_native(config: ListenerConfig, certificates: Certificates) -> io::Result<Listener> {
-        let tls = TlsPolicy { certificates: Some(certificates), is_required: true, protocol: Protocol::Native };
+        let tls = TlsPolicy { certificates: Some(certificates), is_required: true, protocol: Alpn::Native };
         // The given number of clients may be connected, and a quarter of the connections stays free for handshakes.
         let per_address_max = config.per_address_max.map(|clients| (clients * 4).div_ceil(3));
         let config = ListenerConfig { per_address_max, ..config };
@@ -152,7 +152,7 @@ impl Listener {
     /// # Errors
     /// The operating system's error if the address cannot be bound or the threads cannot be started.
     pub async fn bind_etcd(&self, address: SocketAddr, requires_tls: bool) -> io::Result<Listener> {
-        let tls = TlsPolicy { is_required: requires_tls, protocol: Protocol::Http2, ..self.tls.clone() };
+        let tls = TlsPolicy { is_required: requires_tls, protocol: Alpn::Http2, ..self.tls.clone() };
         let threads = PortThreads::start("etcd", threads_per_port())?;
         let listener = Listener::open(address, self.limits.clone(), tls, Some(threads)).await?;
         warn_if_exposed(listener.address, requires_tls);
@@ -180,7 +180,7 @@ impl Listener {
     /// Enables TLS on the port. If `is_required` is set, plain HTTP is rejected.
     pub fn with_tls(self, certificates: Certificates, is_required: bool) -> Listener {
         warn_if_exposed(self.address, is_required);
-        Listener { tls: TlsPolicy { certificates: Some(certificates), is_required, protocol: Protocol::Http1 }, ..self }
+        Listener { tls: TlsPolicy { certificates: Some(certificates), is_required, protocol: Alpn::Http1 }, ..self }
     }
 
     /// Sets the memory for connections that have not proven a user. By default the port has a budget of its own.
@@ -273,7 +273,7 @@ async fn accept(listener: &TcpListener, slots: &Arc<Semaphore>) -> (Incoming, So
 }
 
 /// Sets the options of a socket. An error means that the connection is gone.
-fn configure(stream: &tokio::net::TcpStream, protocol: Protocol) -> io::Result<()> {
+fn configure(stream: &tokio::net::TcpStream, protocol: Alpn) -> io::Result<()> {
     let socket = socket2::SockRef::from(stream);
     // Send small responses at once.
     socket.set_tcp_nodelay(true)?;
@@ -281,7 +281,7 @@ fn configure(stream: &tokio::net::TcpStream, protocol: Protocol) -> io::Result<(
     socket.set_tcp_user_timeout(Some(STALL_MAX))?;
     #[cfg(target_os = "linux")]
     socket.set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
-    if protocol == Protocol::Native {
+    if protocol == Alpn::Native {
         socket.set_tcp_keepalive(&socket2::TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE))?;
     }
     Ok(())
@@ -297,7 +297,7 @@ async fn serve_connection(
     // The thread that serves the connection also polls its socket.
     let Ok(stream) = stream.register() else { return };
     let _ = stream.configure(|socket| configure(socket, tls.protocol));
-    let stream = Metered::new(stream, counted.clone(), tls.protocol == Protocol::Http2);
+    let stream = Metered::new(stream, counted.clone(), tls.protocol == Alpn::Http2);
     let accepted = tokio::select! {
         biased;
         accepted = runtime::time::timeout(SILENCE_MAX, tls.accept(stream)) => accepted.ok().flatten(),

@@ -10,7 +10,7 @@
 //! # Ok::<(), simulator::diagram::PageError>(())
 //! ```
 //!
-//! Any [`Protocol`] can be drawn. The page holds a recording of each run as JSON, and the scripts in `diagram/` lay it
+//! Any [`SimulatedEngine`] can be drawn. The page holds a recording of each run as JSON, and the scripts in `diagram/` lay it
 //! out in the browser. The same input always gives the same page.
 
 mod html;
@@ -23,7 +23,7 @@ pub(crate) use scripted::data_of_script;
 use serde::Serialize;
 
 use crate::faults::plan::FaultPlan;
-use crate::protocol::{EngineKind, Protocol};
+use crate::protocol::{EngineKind, SimulatedEngine};
 use crate::recording::Recording;
 use crate::schedule::{Case, Knobs, record_case};
 use crate::script::{ScriptFile, ScriptFileError};
@@ -104,7 +104,7 @@ impl Page {
     ///
     /// # Errors
     /// [`PageError::Script`] if a command cannot run, for example because it names an unknown node.
-    pub fn engine<P: Protocol>(self) -> Result<Page, PageError> {
+    pub fn engine<P: SimulatedEngine>(self) -> Result<Page, PageError> {
         self.draw(EngineKind::of::<P>())
     }
 

@@ -72,7 +72,7 @@ pub mod world;
 pub use checks::Violation;
 pub use disk::Disk;
 pub use faults::Profile;
-pub use protocol::{Family, Protocol, Switching};
+pub use protocol::{Family, SimulatedEngine, Switching};
 pub use schedule::{Case, Failure, Report, run_case};
 pub use script::Script;
 pub use world::{World, WorldConfig};

@@ -42,7 +42,7 @@ use std::hash::Hash;
 
 use clap::ValueEnum;
 
-use crate::protocol::Protocol;
+use crate::protocol::SimulatedEngine;
 
 pub use changes::Change;
 pub use history::Invariant;
@@ -50,9 +50,9 @@ pub use report::{Finding, Report, check, check_slot};
 pub use slot::SlotScope;
 
 /// An engine whose states can be copied, compared and hashed.
-pub trait Checkable: Protocol<Message: Eq + Hash + Sync> + Clone + Eq + Hash + Sync {}
+pub trait Checkable: SimulatedEngine<Message: Eq + Hash + Sync> + Clone + Eq + Hash + Sync {}
 
-impl<P: Protocol<Message: Eq + Hash + Sync> + Clone + Eq + Hash + Sync> Checkable for P {}
+impl<P: SimulatedEngine<Message: Eq + Hash + Sync> + Clone + Eq + Hash + Sync> Checkable for P {}
 
 /// The bounds of a search.
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args)]

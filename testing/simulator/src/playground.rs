@@ -10,7 +10,7 @@ use engine_quepaxa::QuePaxa;
 use engine_raft::Raft;
 
 use crate::diagram::{PageError, data_of_script};
-use crate::protocol::{EngineKind, General, Protocol, Switching};
+use crate::protocol::{EngineKind, General, SimulatedEngine, Switching};
 use crate::script::{Script, ScriptFile, ScriptFileError};
 
 /// Engines that run scripts side by side.
@@ -42,7 +42,7 @@ impl Playground {
 
     /// Adds an engine.
     #[must_use]
-    pub fn engine<P: Protocol>(mut self) -> Playground {
+    pub fn engine<P: SimulatedEngine>(mut self) -> Playground {
         let list = if P::can_switch() { &mut self.switching } else { &mut self.engines };
         list.push(EngineKind::of::<P>());
         self

@@ -183,7 +183,7 @@ impl UnmodelledMessages {
 }
 
 /// An engine that the simulator can run, check and describe.
-pub trait Protocol: Engine<Message: Clone + Eq + Hash + Sync> {
+pub trait SimulatedEngine: Engine<Message: Clone + Eq + Hash + Sync> {
     /// The invariants that this engine does not satisfy by design. Each is given by the name that starts its violation
     /// message.
     const SKIPPED_CHECKS: &'static [&'static str] = &[];
@@ -233,7 +233,7 @@ pub trait Protocol: Engine<Message: Clone + Eq + Hash + Sync> {
     }
 }
 
-/// The same as [`Protocol`], for the messages of a protocol inside [`ProtocolEngine`].
+/// The same as [`SimulatedEngine`], for the messages of a protocol inside [`ProtocolEngine`].
 pub trait DescribedProtocol: consensus_api::Protocol<Message: Clone + Eq + Hash + Sync> {
     const SKIPPED_CHECKS: &'static [&'static str] = &[];
     const FAMILY: Family;
@@ -259,7 +259,7 @@ pub trait DescribedProtocol: consensus_api::Protocol<Message: Clone + Eq + Hash 
     }
 }
 
-impl<P: DescribedProtocol> Protocol for ProtocolEngine<P> {
+impl<P: DescribedProtocol> SimulatedEngine for ProtocolEngine<P> {
     const SKIPPED_CHECKS: &'static [&'static str] = P::SKIPPED_CHECKS;
 
     const FAMILY: Family = P::FAMILY;

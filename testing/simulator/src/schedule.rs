@@ -27,7 +27,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use crate::checks::panic_text;
 use crate::faults::Profile;
 use crate::faults::plan::FaultPlan;
-use crate::protocol::{EngineKind, Protocol};
+use crate::protocol::{EngineKind, SimulatedEngine};
 use crate::transcript;
 
 pub use explanation::explain;
@@ -80,7 +80,7 @@ impl Case {
     }
 
     /// Draws the parameters and the faults of the run.
-    pub fn draw<P: Protocol>(&self) -> (Knobs, FaultPlan) {
+    pub fn draw<P: SimulatedEngine>(&self) -> (Knobs, FaultPlan) {
         self.draw_for(EngineKind::of::<P>())
     }
 
@@ -104,7 +104,7 @@ impl fmt::Display for Case {
     }
 }
 
-pub fn run_case<P: Protocol>(case: &Case) -> Result<Report, Box<Failure>> {
+pub fn run_case<P: SimulatedEngine>(case: &Case) -> Result<Report, Box<Failure>> {
     run_case_with(EngineKind::of::<P>(), case)
 }
 
@@ -113,7 +113,7 @@ pub(crate) fn run_case_with(engine: EngineKind, case: &Case) -> Result<Report, B
 }
 
 /// Runs a case with these parameters and faults, instead of those that its seed draws.
-pub fn run_plan<P: Protocol>(case: &Case, knobs: &Knobs, plan: &FaultPlan) -> Result<Report, Box<Failure>> {
+pub fn run_plan<P: SimulatedEngine>(case: &Case, knobs: &Knobs, plan: &FaultPlan) -> Result<Report, Box<Failure>> {
     run_plan_with_trace(EngineKind::of::<P>(), case, knobs, plan, EVENTS_MAX).0
 }
 
@@ -135,7 +135,7 @@ pub(crate) fn check_clients_only(engine: EngineKind, case: &Case) -> Option<Stri
 }
 
 /// Runs a case and returns all events.
-pub fn replay<P: Protocol>(case: &Case) -> (Result<Report, Box<Failure>>, Vec<String>) {
+pub fn replay<P: SimulatedEngine>(case: &Case) -> (Result<Report, Box<Failure>>, Vec<String>) {
     replay_with(EngineKind::of::<P>(), case)
 }
 

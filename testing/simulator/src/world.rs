@@ -61,7 +61,7 @@ use crate::disk::Disk;
 use crate::faults::atlas::FaultAtlas;
 use crate::network::Network;
 pub use crate::network::{LinkFaults, Shape, SpanUs};
-use crate::protocol::{AnyMessage, EngineKind, Invariants, Protocol};
+use crate::protocol::{AnyMessage, EngineKind, Invariants, SimulatedEngine};
 use crate::recording::Recorder;
 use crate::trace::{Counts, Event, Trace};
 
@@ -247,7 +247,7 @@ fn draw_clock(config: &WorldConfig, random: &mut SeededRandom) -> Clock {
 
 impl World {
     /// Starts all nodes with empty disks.
-    pub fn new<P: Protocol>(config: WorldConfig) -> Result<World, Violation> {
+    pub fn new<P: SimulatedEngine>(config: WorldConfig) -> Result<World, Violation> {
         World::of(EngineKind::of::<P>(), config)
     }
 

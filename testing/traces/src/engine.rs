@@ -163,7 +163,7 @@ impl<P: Protocol> Engine for TracedEngine<P> {
 }
 
 /// The simulator checks the wrapped engine as usual.
-impl<P: DescribedProtocol> simulator::Protocol for TracedEngine<P> {
+impl<P: DescribedProtocol> simulator::SimulatedEngine for TracedEngine<P> {
     const SKIPPED_CHECKS: &'static [&'static str] = P::SKIPPED_CHECKS;
     const FAMILY: Family = P::FAMILY;
     const FAMILIES: Families = P::FAMILIES;

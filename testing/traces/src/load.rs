@@ -8,7 +8,7 @@ use engine_core::local_reads::LOCAL_READS_INTERVAL_MS;
 use engine_multipaxos::options::{IMMEDIATE_CHANGES, RECONFIGURATION_WINDOW};
 use simulator::faults::plan::{Fault, FaultPlan};
 use simulator::schedule::Knobs;
-use simulator::{Case, Protocol};
+use simulator::{Case, SimulatedEngine};
 
 use crate::contention;
 
@@ -33,7 +33,7 @@ pub(crate) enum Load {
 }
 
 impl Load {
-    pub(crate) fn draw<P: Protocol>(self, case: &Case) -> (Knobs, FaultPlan) {
+    pub(crate) fn draw<P: SimulatedEngine>(self, case: &Case) -> (Knobs, FaultPlan) {
         let (mut knobs, mut plan) = case.draw::<P>();
         // In the specifications, a node keeps its disk, and the disk keeps what it has synced.
         plan.faults.retain(|planned| !planned.fault.kind().is_permanent());

@@ -5,7 +5,7 @@ use kv_relay::LinkName;
 
 use super::cluster::{Cluster, NodeProcess, Setup};
 use crate::hosts::{Start, TLS_DIRECTORY, TLS_FILES};
-use crate::plan::{Case, Protocol, Subject};
+use crate::plan::{Case, ClientApi, Subject};
 use crate::programs::Programs;
 
 /// The largest quota that etcd recommends. The default of 2 GB can fill up within one point.
@@ -45,7 +45,7 @@ impl Cluster<'_> {
     fn service_flags(&self, id: u64) -> Vec<String> {
         let (Setup { subject, case, .. }, NodeProcess { host, peer, http, etcd, .. }) = (self.setup, &self.nodes[&id]);
         let mut flags = vec![format!("--id={id}"), format!("--listen={peer}"), format!("--http={http}")];
-        flags.extend((subject.protocol_in(case) == Protocol::Etcd).then(|| format!("--etcd={etcd}")));
+        flags.extend((subject.protocol_in(case) == ClientApi::Etcd).then(|| format!("--etcd={etcd}")));
         if host.has_tls {
             flags.push(format!("--tls-dir={TLS_DIRECTORY}"));
         } else if !peer.ip().is_loopback() {

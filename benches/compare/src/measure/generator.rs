@@ -12,7 +12,7 @@ use serde::Deserialize;
 use super::Violation;
 use super::cluster::{Cluster, Setup};
 use crate::hosts::{HISTORY_FILE, HistoryCheck, Host, Request, Start, TLS_DIRECTORY};
-use crate::plan::{Case, Protocol};
+use crate::plan::{Case, ClientApi};
 use crate::results::{INTERVAL_MS, Interval};
 
 pub(super) const CLIENTS_DEFAULT: u64 = 64;
@@ -142,7 +142,7 @@ impl<'a> Generators<'a> {
 /// that were acknowledged, which is at least 1.
 pub(super) async fn put_quickly(cluster: &Cluster<'_>, puts: u64) -> Result<u64, BoxError> {
     let (Setup { subject, case, .. }, hosts) = (cluster.setup, hosts_of(cluster));
-    let protocol = if subject.is_etcd() { Protocol::Etcd } else { Protocol::Native };
+    let protocol = if subject.is_etcd() { ClientApi::Etcd } else { ClientApi::Native };
     let connections = if subject.is_engine() { 1 } else { AGING_CONNECTIONS };
     let count = hosts.len() as u64;
     let reports = (0..).zip(hosts).map(async |(number, host)| {
@@ -175,7 +175,7 @@ fn hosts_of<'a>(cluster: &Cluster<'a>) -> Vec<&'a Host> {
 /// Where a generator sends its requests.
 #[derive(Clone, Copy)]
 struct Target {
-    protocol: Protocol,
+    protocol: ClientApi,
     /// The id of the only node that gets requests. If unset, the generator knows all nodes.
     node: Option<u64>,
 }
@@ -196,7 +196,7 @@ async fn start_bench(
         host.execute(Request::Start(start)).await.map(|()| process)
     };
     let ids = node.map_or_else(|| (1..=case.nodes).collect(), |id| vec![id]);
-    let uses_grpc = protocol == Protocol::Etcd && !subject.is_zookeeper();
+    let uses_grpc = protocol == ClientApi::Etcd && !subject.is_zookeeper();
     let address = |id| if uses_grpc { cluster.nodes[id].etcd } else { cluster.nodes[id].http };
     let endpoints: Vec<String> = ids.iter().map(|id| host.url(address(id))).collect();
     let mut arguments = ["bench", "--json", "--keep-keys"].map(String::from).to_vec();
@@ -205,7 +205,7 @@ async fn start_bench(
     arguments.extend(node.map(|_| "--pin".to_owned()).into_iter().chain(flags));
     if host.has_tls {
         arguments.push(format!("--tls-dir={TLS_DIRECTORY}"));
-    } else if !host.address.is_loopback() && protocol == Protocol::Native {
+    } else if !host.address.is_loopback() && protocol == ClientApi::Native {
         // A cluster may get several loads, and each needs a new directory for its certificates.
         let tls = format!("tls-{:08x}", rand::random::<u32>());
         let process = start(&tls, ["cert", "insecure", "--dir=files"].map(String::from).into()).await?;

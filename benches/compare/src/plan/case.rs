@@ -5,7 +5,7 @@ use std::fmt;
 
 use consensus_api::MEMBERS_MAX;
 use kv_client::protocol::OptionValueReply;
-use scenario::{Backlog, OpenTail, Protocol};
+use scenario::{Backlog, ClientApi, OpenTail};
 use serde::{Deserialize, Serialize};
 
 use super::event::{Event, LinkFaults, RandomFault, RandomFaults, TimedEvent};
@@ -62,7 +62,7 @@ pub(crate) struct Case {
     /// The number of puts to random keys that the store receives before the load.
     pub aged_puts: u64,
 
-    pub protocol: Protocol,
+    pub protocol: ClientApi,
     /// The node that receives the load. If unset, the load goes to the leader, and moves on if that node fails.
     pub client: Option<u64>,
     /// Whether the load goes to all nodes.
@@ -134,7 +134,7 @@ impl Default for Case {
             node_rate_bytes_per_s: None,
             mtu_bytes: None,
             aged_puts: 0,
-            protocol: Protocol::Native,
+            protocol: ClientApi::Native,
             client: None,
             spread: false,
             clients: None,
@@ -369,7 +369,7 @@ impl Case {
             (self.workload.is_none() || self.reads_percent.is_none(), "choose one of workload and reads_percent"),
             (self.arrivals.is_none() || self.rate_per_s.is_some(), "set rate_per_s, or leave out arrivals"),
             (!self.spread || self.client.is_none(), "choose one of client and spread"),
-            (self.watchers.is_none() || protocol == Protocol::Etcd, "set protocol to \"etcd\" to measure watchers"),
+            (self.watchers.is_none() || protocol == ClientApi::Etcd, "set protocol to \"etcd\" to measure watchers"),
             (
                 (1..=SIMULATED_WINDOW_MS_MAX).contains(&self.window_ms)
                     && self.warmup_ms.max(self.idle_ms) <= TIME_MS_MAX,

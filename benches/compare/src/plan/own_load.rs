@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::case::Scalar;
-use super::{Case, Protocol, Subject};
+use super::{Case, ClientApi, Subject};
 use crate::figure::Figure;
 
 const VALUE_BYTES_DEFAULT: usize = 256;
@@ -89,7 +89,10 @@ impl Case {
             ),
             (self.storage != Some(Storage::Install) || self.nodes >= 3, "use at least 3 nodes for an install"),
             (self.key_bytes <= 2048, "set key_bytes to at most 2048"),
-            (subject.protocol_in(self) == Protocol::Etcd, "set protocol to \"etcd\" for ranges, kubernetes or storage"),
+            (
+                subject.protocol_in(self) == ClientApi::Etcd,
+                "set protocol to \"etcd\" for ranges, kubernetes or storage",
+            ),
             (
                 !has_other_load && !self.has_faults() && self.open_tail.is_none(),
                 "leave out events and the fields of other loads beside ranges, kubernetes or storage",

@@ -8,7 +8,7 @@ use compare::units::{Unit, whole};
 use crate::analysis::{Cause, Finding, Summary};
 use crate::estimate::Estimate;
 use crate::figure::{Direction, Figure};
-use crate::plan::Protocol;
+use crate::plan::ClientApi;
 use crate::results::Experiment;
 
 /// Returns a figure, and a note with its interval or its maximum. The note may be empty.
@@ -70,7 +70,7 @@ pub(super) fn connections(run: &Experiment, of: (&str, &str)) -> Option<String> 
     let subject = plan.subject(of.0).or(plan.subject(&plan.baseline))?;
     // In an open loop, an HTTP client opens a further connection while its others are busy.
     let may_grow =
-        subject.protocol_in(case) == Protocol::Http && case.rate_per_s.is_some() && case.connections.is_none();
+        subject.protocol_in(case) == ClientApi::Http && case.rate_per_s.is_some() && case.connections.is_none();
     let bound = if may_grow { "at least " } else { "" };
     Some(format!("{bound}{} connection{}", whole(count), if count == 1 { "" } else { "s" }))
 }

@@ -25,7 +25,7 @@ const IN_FLIGHT: u32 = 1024;
 const IN_FLIGHT_MAX: u32 = 65_536;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Protocol {
+pub(crate) enum TargetApi {
     /// The protocol of the Rust client, which applies each write exactly once
     Native,
     /// One operation at a time per connection
@@ -43,7 +43,7 @@ pub struct BenchArgs {
     pub(super) connection: Connection,
     /// The protocol of the load [default: native, or http if the addresses of the members are unreachable]
     #[arg(long, value_enum, ignore_case = true)]
-    pub(super) protocol: Option<Protocol>,
+    pub(super) protocol: Option<TargetApi>,
     /// The number of clients, each with its own connection; in an open loop they take the operations in turn
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(super) clients: u32,
@@ -146,7 +146,7 @@ pub struct BenchArgs {
 impl BenchArgs {
     /// Rejects combinations of flags that the parser cannot check.
     pub(super) fn check(&self) -> Result<(), CliError> {
-        let (is_native, is_etcd) = (self.protocol() == Protocol::Native, self.protocol() == Protocol::Etcd);
+        let (is_native, is_etcd) = (self.protocol() == TargetApi::Native, self.protocol() == TargetApi::Etcd);
         let has_credentials = is_etcd && self.connection.credentials.read()?.is_some();
         let contradictions = [
             (
@@ -196,13 +196,13 @@ impl BenchArgs {
     /// Returns the number of connections that are opened before the load. In an open loop, an HTTP client opens further
     /// connections while its others are busy, unless `--connections` limits them.
     pub(super) fn connections(&self) -> usize {
-        let is_closed_http = self.protocol() == Protocol::Http && self.rate.is_none();
+        let is_closed_http = self.protocol() == TargetApi::Http && self.rate.is_none();
         let own = if is_closed_http || self.watchers.is_some() { self.in_flight() } else { self.clients as usize };
         self.connections.map_or(own, |given| given as usize).max(self.targets()).min(self.in_flight())
     }
 
-    pub(super) fn protocol(&self) -> Protocol {
-        self.protocol.unwrap_or(Protocol::Native)
+    pub(super) fn protocol(&self) -> TargetApi {
+        self.protocol.unwrap_or(TargetApi::Native)
     }
 
     /// Returns the number of endpoints that receive the load.
@@ -304,7 +304,7 @@ mod tests {
     #[test]
     fn named_values_ignore_case() {
         let arguments = parse("--workload A --protocol HTTP --distribution Latest --consistency Stale").unwrap();
-        assert_eq!((arguments.workload, arguments.protocol()), (Some(Ycsb::A), Protocol::Http));
+        assert_eq!((arguments.workload, arguments.protocol()), (Some(Ycsb::A), TargetApi::Http));
         assert_eq!((arguments.distribution(), arguments.consistency()), (Distribution::Latest, Consistency::Stale));
     }
 

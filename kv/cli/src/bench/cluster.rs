@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
-use super::args::{BenchArgs, Protocol};
+use super::args::{BenchArgs, TargetApi};
 use super::etcd::EtcdClient;
 use super::foreign::address_of;
 use crate::commands::survey::survey;
@@ -35,8 +35,8 @@ impl Cluster {
         }
         let mut cluster = Cluster { engine: None, leader: None, endpoints, native_addresses: Vec::new() };
         let leader = match arguments.protocol() {
-            Protocol::Etcd | Protocol::Foreign => cluster.ask_for_leader(arguments).await?,
-            Protocol::Native | Protocol::Http => cluster.ask_http_api(arguments).await?,
+            TargetApi::Etcd | TargetApi::Foreign => cluster.ask_for_leader(arguments).await?,
+            TargetApi::Native | TargetApi::Http => cluster.ask_http_api(arguments).await?,
         };
         if let Some(at) = leader {
             cluster.endpoints.swap(0, at);
@@ -127,13 +127,13 @@ impl Cluster {
     /// Returns the target of the load, for the report.
     pub(super) fn describe(&self, arguments: &BenchArgs) -> String {
         match &self.leader {
-            _ if arguments.spread && arguments.protocol() == Protocol::Native => {
+            _ if arguments.spread && arguments.protocol() == TargetApi::Native => {
                 format!("{} voters", arguments.connections().min(self.native_addresses.len()))
             }
             _ if arguments.spread => "all endpoints".to_owned(),
             Some(leader) => format!("the leader, {leader}"),
             None if arguments.pin => format!("a follower, {}", self.endpoints[0]),
-            None if arguments.protocol() == Protocol::Native => "the leader".to_owned(),
+            None if arguments.protocol() == TargetApi::Native => "the leader".to_owned(),
             None => "endpoints without the leader".to_owned(),
         }
     }

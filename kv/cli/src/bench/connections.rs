@@ -10,7 +10,7 @@ use kv_client::{Client, ClientError, Expect, HttpClient, KeyRange, ReadOptions, 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::args::{BenchArgs, Protocol};
+use super::args::{BenchArgs, TargetApi};
 use super::cluster::Cluster;
 use super::etcd::EtcdClient;
 use super::foreign::{ForeignClient, address_of, within};
@@ -48,8 +48,8 @@ impl Connections {
         raise_file_limit(count)?;
         let endpoints = |connection| cluster.endpoints_of(connection, arguments);
         match arguments.protocol() {
-            Protocol::Native => Connections::open_native(arguments, cluster).await,
-            Protocol::Http => {
+            TargetApi::Native => Connections::open_native(arguments, cluster).await,
+            TargetApi::Http => {
                 // Shared connections are the pool of one client for each target.
                 let is_shared = arguments.connections.is_some() && count < arguments.in_flight();
                 let (clients, permits) =
@@ -62,8 +62,8 @@ impl Connections {
                     read,
                 })
             }
-            Protocol::Foreign => Connections::open_foreign(arguments, cluster).await,
-            Protocol::Etcd => {
+            TargetApi::Foreign => Connections::open_foreign(arguments, cluster).await,
+            TargetApi::Etcd => {
                 let settings = arguments.etcd_settings()?;
                 let client = |number| EtcdClient::new(endpoints(number), settings.clone());
                 Ok(Connections::Etcd((0..count).map(client).collect()))

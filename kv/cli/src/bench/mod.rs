@@ -87,7 +87,7 @@ pub fn run_against(
     system: &'static dyn ForeignSystem,
     mut arguments: BenchArgs,
 ) -> LocalBoxFuture<'static, Result<(), CliError>> {
-    (arguments.foreign, arguments.protocol) = (Some(system), Some(args::Protocol::Foreign));
+    (arguments.foreign, arguments.protocol) = (Some(system), Some(args::TargetApi::Foreign));
     run(arguments)
 }
 
@@ -138,7 +138,7 @@ impl Generator {
                 "kv-service: using HTTP, because the members are unreachable at {}",
                 cluster.native_addresses.join(", ")
             );
-            arguments.protocol = Some(args::Protocol::Http);
+            arguments.protocol = Some(args::TargetApi::Http);
             arguments.check()?;
         }
         let keys = Keys::new(arguments.keys(), arguments.distribution());

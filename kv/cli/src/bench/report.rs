@@ -3,7 +3,7 @@
 use clap::ValueEnum;
 use serde_json::{Value, json};
 
-use super::args::{BenchArgs, Protocol};
+use super::args::{BenchArgs, TargetApi};
 use super::latencies::{Latencies, micros, quantile_us};
 use super::stats::Stats;
 use crate::commands::output::{self, table};
@@ -50,7 +50,7 @@ impl Run<'_> {
     }
 
     fn protocol(&self) -> String {
-        let protocol: &Protocol = &self.arguments.protocol();
+        let protocol: &TargetApi = &self.arguments.protocol();
         let foreign = self.arguments.foreign.map(|system| system.protocol().to_owned());
         protocol.to_possible_value().map(|value| value.get_name().to_owned()).or(foreign).unwrap_or_default()
     }

@@ -28,7 +28,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// What a port offers during the TLS handshake.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Protocol {
+pub(super) enum Alpn {
     #[default]
     Http1,
     /// HTTP/2 and HTTP/1.1.
@@ -41,7 +41,7 @@ pub(super) enum Protocol {
 pub(super) struct TlsPolicy {
     pub(super) certificates: Option<Certificates>,
     pub(super) is_required: bool,
-    pub(super) protocol: Protocol,
+    pub(super) protocol: Alpn,
 }
 
 impl std::fmt::Debug for TlsPolicy {
@@ -60,7 +60,7 @@ impl TlsPolicy {
         let certificates = match &self.certificates {
             Some(certificates) if first == [HANDSHAKE_RECORD] => certificates,
             _ if self.is_required => {
-                let message = if self.protocol == Protocol::Native { NATIVE_PORT } else { HTTPS_REQUIRED };
+                let message = if self.protocol == Alpn::Native { NATIVE_PORT } else { HTTPS_REQUIRED };
                 close_with(&mut stream, bad_request(message).as_bytes()).await;
                 return None;
             }
@@ -74,9 +74,9 @@ impl TlsPolicy {
         };
         let loaded = certificates.current();
         let acceptor = match self.protocol {
-            Protocol::Http1 => &loaded.acceptor,
-            Protocol::Http2 => &loaded.http2_acceptor,
-            Protocol::Native => &loaded.native_acceptor,
+            Alpn::Http1 => &loaded.acceptor,
+            Alpn::Http2 => &loaded.http2_acceptor,
+            Alpn::Native => &loaded.native_acceptor,
         };
         // Box the handshake future, so that it does not enlarge the future of a plain connection.
         match Box::pin(acceptor.accept(stream).into_fallible()).await {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use consensus_api::{Ballot, LogIndex, Payload, SharedEntry};
 
-use crate::protocol::{Family, Protocol};
+use crate::protocol::{Family, SimulatedEngine};
 
 /// The invariants of the model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -90,7 +90,7 @@ pub(crate) struct History {
 
 impl History {
     /// Adds a step, and returns the invariants that it violates.
-    pub(crate) fn add<P: Protocol>(&mut self, update: &HistoryUpdate, after_crash: bool) -> InvariantSet {
+    pub(crate) fn add<P: SimulatedEngine>(&mut self, update: &HistoryUpdate, after_crash: bool) -> InvariantSet {
         let mut violations = InvariantSet::default();
         if let Some(ballot) = update.leads {
             self.leaders.entry(ballot).or_insert(after_crash);

@@ -9,10 +9,10 @@ use replica::ReplicaError;
 use replica::core::{Actions, Core};
 
 use super::any_message::{AnyMessage, unwrap, wrap};
-use super::{Families, Protocol};
+use super::{Families, SimulatedEngine};
 use crate::disk::Disk;
 
-/// An implementation of [`Protocol`], as a value.
+/// An implementation of [`SimulatedEngine`], as a value.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct EngineKind {
     pub(crate) label: EngineName,
@@ -35,7 +35,7 @@ pub(crate) struct Recovery<'a> {
 impl EngineKind {
     // With this attribute, other crates link this crate's copies for the built-in engines instead of compiling their own.
     #[inline(never)]
-    pub(crate) fn of<P: Protocol>() -> EngineKind {
+    pub(crate) fn of<P: SimulatedEngine>() -> EngineKind {
         EngineKind {
             label: P::label(),
             engines: P::ENGINES,
@@ -46,7 +46,7 @@ impl EngineKind {
     }
 }
 
-fn recover<P: Protocol>(recovery: Recovery<'_>) -> Result<Box<dyn AnyCore>, ReplicaError> {
+fn recover<P: SimulatedEngine>(recovery: Recovery<'_>) -> Result<Box<dyn AnyCore>, ReplicaError> {
     let Recovery { config, founders, log, machine, installed, now } = recovery;
     let core = replica::recover::<P, _, _>(config, founders, log, machine, installed, now)?;
     Ok(Box::new(CoreOf { core, deadline: OnceCell::new() }))
@@ -64,13 +64,13 @@ pub(crate) trait AnyCore: fmt::Debug + Send {
 }
 
 #[derive(Debug)]
-struct CoreOf<P: Protocol> {
+struct CoreOf<P: SimulatedEngine> {
     core: Core<P>,
     /// The deadline since the last change of the core. The world asks every node for it after each event of any node.
     deadline: OnceCell<MonoTime>,
 }
 
-impl<P: Protocol> AnyCore for CoreOf<P> {
+impl<P: SimulatedEngine> AnyCore for CoreOf<P> {
     fn step(&mut self, now: MonoTime, input: Input<AnyMessage>) {
         self.deadline.take();
         self.core.step(now, input.map(unwrap::<P>));

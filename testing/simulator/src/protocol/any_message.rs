@@ -6,27 +6,27 @@ use std::hash::{Hash, Hasher};
 
 use consensus_api::codec::{self, CodecError};
 
-use super::{CarriedEntries, DurableClaims, InvariantError, Protocol, Sending};
+use super::{CarriedEntries, DurableClaims, InvariantError, Sending, SimulatedEngine};
 
 /// A message of any engine. It prints, compares and hashes exactly like the engine's own message, so the fingerprint of
 /// a run does not depend on this wrapper.
 pub type AnyMessage = Box<dyn DescribedMessage>;
 
-/// The functions of [`Protocol`] and of the codec, as methods of a message.
+/// The functions of [`SimulatedEngine`] and of the codec, as methods of a message.
 pub trait DescribedMessage: Any + fmt::Debug + Send + Sync {
-    /// Calls [`Protocol::describe`].
+    /// Calls [`SimulatedEngine::describe`].
     fn describe(&self) -> String;
-    /// Calls [`Protocol::name`].
+    /// Calls [`SimulatedEngine::name`].
     fn name(&self) -> String;
-    /// Calls [`Protocol::claims`].
+    /// Calls [`SimulatedEngine::claims`].
     fn claims(&self) -> DurableClaims;
-    /// Calls [`Protocol::check_sent`].
+    /// Calls [`SimulatedEngine::check_sent`].
     fn check_sent(&self, sending: Sending<'_>) -> Result<(), InvariantError>;
-    /// Calls [`Protocol::is_vote`].
+    /// Calls [`SimulatedEngine::is_vote`].
     fn is_vote(&self) -> bool;
-    /// Calls [`Protocol::carried_entries`].
+    /// Calls [`SimulatedEngine::carried_entries`].
     fn carried_entries(&self) -> Option<CarriedEntries<'_>>;
-    /// Calls [`Protocol::largest_value_bytes`].
+    /// Calls [`SimulatedEngine::largest_value_bytes`].
     fn largest_value_bytes(&self) -> usize;
     /// Returns the size of the encoded message.
     fn encoded_bytes(&self) -> Result<usize, CodecError>;
@@ -38,20 +38,20 @@ pub trait DescribedMessage: Any + fmt::Debug + Send + Sync {
     fn dyn_hash(&self, state: &mut dyn Hasher);
 }
 
-struct MessageOf<P: Protocol>(P::Message);
+struct MessageOf<P: SimulatedEngine>(P::Message);
 
-pub(super) fn wrap<P: Protocol>(message: P::Message) -> AnyMessage {
+pub(super) fn wrap<P: SimulatedEngine>(message: P::Message) -> AnyMessage {
     Box::new(MessageOf::<P>(message))
 }
 
-pub(super) fn unwrap<P: Protocol>(message: AnyMessage) -> P::Message {
+pub(super) fn unwrap<P: SimulatedEngine>(message: AnyMessage) -> P::Message {
     match (message as Box<dyn Any>).downcast::<MessageOf<P>>() {
         Ok(message) => message.0,
         Err(_) => panic!("{} has received a message from the world of another engine", P::label()),
     }
 }
 
-impl<P: Protocol> DescribedMessage for MessageOf<P> {
+impl<P: SimulatedEngine> DescribedMessage for MessageOf<P> {
     fn describe(&self) -> String {
         P::describe(&self.0)
     }
@@ -101,7 +101,7 @@ impl<P: Protocol> DescribedMessage for MessageOf<P> {
     }
 }
 
-impl<P: Protocol> fmt::Debug for MessageOf<P> {
+impl<P: SimulatedEngine> fmt::Debug for MessageOf<P> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }

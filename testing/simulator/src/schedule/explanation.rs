@@ -6,7 +6,7 @@ use consensus_api::{LogIndex, MonoTime, SharedEntry, Write};
 
 use super::run::Run;
 use super::{Failure, REPLAYED_EVENTS_MAX, run_plan_with_trace};
-use crate::protocol::{EngineKind, Protocol};
+use crate::protocol::{EngineKind, SimulatedEngine};
 use crate::trace::Event;
 use crate::transcript;
 
@@ -14,7 +14,7 @@ use crate::transcript;
 const EARLIER_EVENTS_MAX: usize = 10;
 
 /// Returns the explanation. It takes one run for each planned fault.
-pub fn explain<P: Protocol>(failure: Box<Failure>) -> String {
+pub fn explain<P: SimulatedEngine>(failure: Box<Failure>) -> String {
     explain_with(EngineKind::of::<P>(), failure).0
 }
 

@@ -9,7 +9,7 @@ use kv_machine::{Command, Expect};
 use simulator::faults::ResidualFault;
 use simulator::faults::plan::{FaultPlan, PlannedFault};
 use simulator::world::{LinkFaults, SpanUs};
-use simulator::{Profile, Protocol, Violation, World, WorldConfig};
+use simulator::{Profile, SimulatedEngine, Violation, World, WorldConfig};
 
 scenarios! {
     all { a_majority_makes_progress_despite_a_faulty_node }
@@ -23,7 +23,7 @@ fn command(key: &str) -> Bytes {
 }
 
 /// A cluster that node 1 leads, with a few committed commands.
-fn cluster<P: Protocol>(nodes: u64) -> World {
+fn cluster<P: SimulatedEngine>(nodes: u64) -> World {
     let links = LinkFaults { delay: SpanUs::new(100, 1000), ..LinkFaults::default() };
     let sync = SpanUs::new(100, 1000);
     let snapshots = replica::SnapshotSettings::on_demand().with(|settings| settings.tail_entries = 0);
@@ -44,7 +44,7 @@ fn pass(world: &mut World, ms: u64) {
     world.run_until(world.now() + Duration::from_millis(ms)).expect("no violation");
 }
 
-fn live_through<P: Protocol>(plan: &FaultPlan) -> World {
+fn live_through<P: SimulatedEngine>(plan: &FaultPlan) -> World {
     let mut world = cluster::<P>(plan.nodes);
     let began = world.now();
     let begins = plan.faults.iter().map(|planned| (planned.at, true, planned));
@@ -71,7 +71,7 @@ fn live_through<P: Protocol>(plan: &FaultPlan) -> World {
     world
 }
 
-fn all_required_faults_occur_and_repaired_nodes_make_progress<P: Protocol>() {
+fn all_required_faults_occur_and_repaired_nodes_make_progress<P: SimulatedEngine>() {
     for profile in Profile::value_variants().iter().copied() {
         for seed in 0..6 {
             let nodes = if seed % 3 == 0 { 5 } else { 3 };
@@ -96,7 +96,7 @@ fn all_required_faults_occur_and_repaired_nodes_make_progress<P: Protocol>() {
 }
 
 /// Each residual fault, at different nodes.
-fn a_majority_makes_progress_despite_a_faulty_node<P: Protocol>() {
+fn a_majority_makes_progress_despite_a_faulty_node<P: SimulatedEngine>() {
     let ways = |link| {
         use ResidualFault::{ClockDrift, ConnectedOnlyTo, Down, NoInbound, NoOutbound, Paused, SlowDisk};
         [

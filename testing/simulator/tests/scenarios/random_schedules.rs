@@ -11,7 +11,7 @@ use engine_raft::Raft;
 use simulator::faults::plan::{FaultKind, FaultPlan};
 use simulator::schedule::{AvailabilityCounts, Knobs, Regional, replay};
 use simulator::trace::Counts;
-use simulator::{Case, Family, Profile, Protocol, Report, Switching, run_case};
+use simulator::{Case, Family, Profile, Report, SimulatedEngine, Switching, run_case};
 
 /// Returns the seeds that `QUORATE_SEEDS` selects, or else the default.
 pub(crate) fn seeds_or(default: Range<u64>) -> Range<u64> {
@@ -26,7 +26,7 @@ fn rotating_profiles() -> impl Iterator<Item = &'static Profile> {
 }
 
 /// Runs the seeds from 1 to `last` in two threads.
-fn run_all<P: Protocol>(last: u64) -> Vec<Report> {
+fn run_all<P: SimulatedEngine>(last: u64) -> Vec<Report> {
     let run = |seed| run_case::<P>(&Case::of_seed(seed));
     let work =
         |half: u64| move || seeds_or(1..last + 1).filter(|seed| seed / 8 % 2 == half).map(run).collect::<Vec<_>>();
@@ -40,7 +40,7 @@ fn run_all<P: Protocol>(last: u64) -> Vec<Report> {
 }
 
 /// Runs seeds with an option for clusters across regions, and returns the events of all runs.
-pub(crate) fn run_with<P: Protocol>(option: Regional, seeds: Range<u64>) -> Counts {
+pub(crate) fn run_with<P: SimulatedEngine>(option: Regional, seeds: Range<u64>) -> Counts {
     let mut counts = Counts::default();
     for seed in seeds_or(seeds) {
         let report = run_case::<P>(&Case { with: Some(option), ..Case::of_seed(seed) });
@@ -49,7 +49,7 @@ pub(crate) fn run_with<P: Protocol>(option: Regional, seeds: Range<u64>) -> Coun
     counts
 }
 
-fn check_all_seeds<P: Protocol>() {
+fn check_all_seeds<P: SimulatedEngine>() {
     let reports = run_all::<P>(500);
     let runs = reports.len() as u64;
     let mut counts = Counts::default();
@@ -266,7 +266,7 @@ fn a_required_fault_that_needs_a_working_quorum_occurs_after_the_repair() {
 }
 
 /// Runs a seed of every profile twice, and compares all events.
-fn replays<P: Protocol>() {
+fn replays<P: SimulatedEngine>() {
     for (seed, profile) in (1..).zip(Profile::value_variants().iter().copied()) {
         let case = Case { seed, profile, nodes: Some(3), unguarded: false, with: None };
         let [first, second] = [replay::<P>(&case), replay::<P>(&case)];

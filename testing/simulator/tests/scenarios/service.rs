@@ -1,11 +1,11 @@
 //! Random schedules of the profile `service`: multi-version commands, etcd leases, user changes and the fast path.
 
 use simulator::trace::Counts;
-use simulator::{Case, Profile, Protocol, run_case};
+use simulator::{Case, Profile, SimulatedEngine, run_case};
 
 use crate::random_schedules::seeds_or;
 
-fn the_service_profile_passes_all_seeds<P: Protocol>() {
+fn the_service_profile_passes_all_seeds<P: SimulatedEngine>() {
     let (mut counts, mut runs) = (Counts::default(), 0);
     for seed in seeds_or(1..41) {
         let case = Case { profile: Profile::Service, ..Case::of_seed(seed) };

@@ -23,7 +23,7 @@ use replica::transfer::TransferSettings;
 use simulator::faults::plan::{Fault, PlannedFault};
 use simulator::trace::{Event, Packet};
 use simulator::world::{LinkFaults, PacketFilter, Response, SpanUs, Survivors};
-use simulator::{Family, Protocol, Switching, Violation, World, WorldConfig};
+use simulator::{Family, SimulatedEngine, Switching, Violation, World, WorldConfig};
 
 pub(crate) const ONE: NodeId = NodeId(1);
 pub(crate) const TWO: NodeId = NodeId(2);
@@ -35,7 +35,7 @@ pub(crate) const FIVE: NodeId = NodeId(5);
 const EXCHANGES_MAX: u32 = 100;
 
 /// The engines' names for corresponding messages.
-pub(crate) trait MessageNames: Protocol {
+pub(crate) trait MessageNames: SimulatedEngine {
     const PRE_VOTE_REPLY: &str;
     /// Requests a vote or a promise.
     const VOTE_REQUEST: &str;

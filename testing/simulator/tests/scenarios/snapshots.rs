@@ -7,7 +7,7 @@ use engine_multipaxos::MultiPaxos;
 use engine_raft::Raft;
 use simulator::faults::plan::{CrashPoint, Fault, FaultKind, Target};
 use simulator::trace::Event;
-use simulator::{Protocol, WorldConfig};
+use simulator::{SimulatedEngine, WorldConfig};
 
 use super::sim::{MessageNames, ONE, Sim, THREE, TWO, no_violation};
 
@@ -317,7 +317,7 @@ fn snapshot_among_stray_entries<P: MessageNames>(is_durable: bool) -> (Sim<P>, L
     (sim, base)
 }
 
-fn stale_entries<P: Protocol + MessageNames>(sim: &Sim<P>, node: NodeId, base: LogIndex) -> usize {
+fn stale_entries<P: SimulatedEngine + MessageNames>(sim: &Sim<P>, node: NodeId, base: LogIndex) -> usize {
     let entries = sim.world.disk(node).expect("it has one").durable_entries();
     entries.iter().filter(|entry| entry.index > base && entry.ballot.round == 1).count()
 }

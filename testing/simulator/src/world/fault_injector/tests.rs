@@ -16,7 +16,7 @@ use crate::disk::{Damage, DiskFault};
 use crate::faults::ResidualFault;
 use crate::faults::plan::{Burst, FaultKind};
 use crate::network::Shape;
-use crate::protocol::Protocol;
+use crate::protocol::SimulatedEngine;
 use crate::world::faults::Survivors;
 use crate::world::{CpuCost, LinkFaults, SpanUs, WorldConfig};
 
@@ -28,7 +28,7 @@ fn command(key: &str) -> Bytes {
 }
 
 /// A cluster that node 1 leads, with a few committed commands.
-fn cluster<P: Protocol>(nodes: u64) -> World {
+fn cluster<P: SimulatedEngine>(nodes: u64) -> World {
     let links = LinkFaults { delay: SpanUs::new(100, 1000), ..LinkFaults::default() };
     let sync = SpanUs::new(100, 1000);
     let snapshots = replica::SnapshotSettings::on_demand().with(|settings| settings.tail_entries = 0);
@@ -66,7 +66,7 @@ macro_rules! for_each_engine {
     };
 }
 
-fn crash_moments<P: Protocol>() {
+fn crash_moments<P: SimulatedEngine>() {
     for point in CrashPoint::all().0.iter().copied() {
         let mut world = cluster::<P>(3);
         let fault = planned(1, Fault::Crash(Target::Leader, point));
@@ -82,7 +82,7 @@ fn crash_moments<P: Protocol>() {
 }
 for_each_engine!(a_crash_occurs_at_its_crash_point_or_when_the_fault_ends, crash_moments);
 
-fn elected<P: Protocol>() {
+fn elected<P: SimulatedEngine>() {
     let mut world = cluster::<P>(3);
     let target = NodeId(2);
     let fault = planned(1, Fault::Crash(Target::Node(target), CrashPoint::AfterElected));
@@ -97,7 +97,7 @@ fn elected<P: Protocol>() {
 }
 for_each_engine!(a_node_can_crash_when_it_is_elected, elected);
 
-fn all_crash<P: Protocol>() {
+fn all_crash<P: SimulatedEngine>() {
     let mut world = cluster::<P>(3);
     let fault = planned(1, Fault::CrashAll(Target::Leader, CrashPoint::AfterSend));
     assert!(world.inject(&fault).expect("no violation"));
@@ -109,7 +109,7 @@ fn all_crash<P: Protocol>() {
 }
 for_each_engine!(all_nodes_can_crash_together_and_restart, all_crash);
 
-fn repeated<P: Protocol>() {
+fn repeated<P: SimulatedEngine>() {
     let mut world = cluster::<P>(3);
     let (first, second) = (NodeId(2), NodeId(3));
     for node in [first, second] {
@@ -122,7 +122,7 @@ fn repeated<P: Protocol>() {
 }
 for_each_engine!(a_repeated_fault_leaves_the_node_of_its_earlier_attempt, repeated);
 
-fn tables<P: Protocol>() {
+fn tables<P: SimulatedEngine>() {
     for (fault, kind) in [(DiskFault::SyncFails, FaultKind::SyncFails), (DiskFault::Full, FaultKind::DiskFull)] {
         let mut world = cluster::<P>(3);
         let persisted = world.persisted(ONE);
@@ -142,7 +142,7 @@ fn tables<P: Protocol>() {
 }
 for_each_engine!(a_disk_fault_of_the_tables_ends_the_process, tables);
 
-fn quiet<P: Protocol>() {
+fn quiet<P: SimulatedEngine>() {
     let three = Target::Node(NodeId(3));
     for required in [false, true] {
         for fault in [Fault::TornWrite(three), Fault::Disk(three, DiskFault::SyncFails)] {
@@ -165,7 +165,7 @@ fn quiet<P: Protocol>() {
 }
 for_each_engine!(only_required_faults_are_forced_on_an_idle_node, quiet);
 
-fn torn<P: Protocol>() {
+fn torn<P: SimulatedEngine>() {
     let mut world = cluster::<P>(3);
     assert!(world.inject(&planned(1, Fault::TornWrite(Target::Leader))).expect("no violation"));
     assert_eq!(world.counts().of(FaultKind::TornWrite), 0);
@@ -175,7 +175,7 @@ fn torn<P: Protocol>() {
 }
 for_each_engine!(only_an_unsynced_write_is_torn, torn);
 
-fn torn_later<P: Protocol>() {
+fn torn_later<P: SimulatedEngine>() {
     let mut world = cluster::<P>(3);
     let three = NodeId(3);
     let tear = PlannedFault { required: true, ..planned(1, Fault::TornWrite(Target::Node(three))) };
@@ -192,7 +192,7 @@ fn torn_later<P: Protocol>() {
 }
 for_each_engine!(a_required_torn_write_stays_armed_through_another_crash, torn_later);
 
-fn power_for_all<P: Protocol>() {
+fn power_for_all<P: SimulatedEngine>() {
     let mut world = cluster::<P>(5);
     world.inject(&planned(1, Fault::Wipe(Target::Node(NodeId(4))))).expect("no violation");
     let damage = planned(2, Fault::Damage(Target::Node(NodeId(5)), Damage::Corrupt));
@@ -215,7 +215,7 @@ fn without_a_leader_the_seed_picks_the_target() {
     assert_eq!(hit.len(), 3);
 }
 
-fn responded<P: Protocol>() {
+fn responded<P: SimulatedEngine>() {
     let mut world = cluster::<P>(3);
     world.record_responses();
     assert!(world.inject(&planned(1, Fault::Crash(Target::Leader, CrashPoint::AfterResponse))).expect("no violation"));
@@ -226,7 +226,7 @@ fn responded<P: Protocol>() {
 }
 for_each_engine!(a_crashed_node_sends_no_more_responses, responded);
 
-fn trimmed<P: Protocol>() {
+fn trimmed<P: SimulatedEngine>() {
     let mut world = cluster::<P>(3);
     let three = NodeId(3);
     let damage = planned(1, Fault::Damage(Target::Node(three), Damage::Corrupt));
@@ -258,7 +258,7 @@ fn trimmed<P: Protocol>() {
 }
 for_each_engine!(if_a_damaged_record_is_trimmed_another_record_is_damaged, trimmed);
 
-fn overlapping<P: Protocol>() {
+fn overlapping<P: SimulatedEngine>() {
     let mut world = cluster::<P>(3);
     let cut = |number| planned(number, Fault::Partition(Target::Node(ONE), Shape::Isolate));
     world.inject(&cut(1)).expect("no violation");
@@ -277,7 +277,7 @@ fn overlapping<P: Protocol>() {
 }
 for_each_engine!(overlapping_faults_last_until_the_last_fault_ends, overlapping);
 
-fn stuffed<P: Protocol>() {
+fn stuffed<P: SimulatedEngine>() {
     let mut world = cluster::<P>(3);
     let links = LinkFaults { delay: SpanUs::new(100, 1000), in_flight_max: 2, ..LinkFaults::default() };
     world.set_links(links);
@@ -292,7 +292,7 @@ fn stuffed<P: Protocol>() {
 }
 for_each_engine!(a_clogged_link_has_bounded_capacity_and_recovers, stuffed);
 
-fn went_back<P: Protocol>() {
+fn went_back<P: SimulatedEngine>() {
     for unguarded in [false, true] {
         let mut world = cluster::<P>(3);
         world.config.unguarded = unguarded;
@@ -309,7 +309,7 @@ fn went_back<P: Protocol>() {
 }
 for_each_engine!(a_store_does_not_start_on_an_old_copy, went_back);
 
-fn hung<P: Protocol>() {
+fn hung<P: SimulatedEngine>() {
     let mut world = cluster::<P>(1);
     let hung = planned(1, Fault::HungDisk(None));
     assert!(world.inject(&hung).expect("no violation"));
@@ -322,7 +322,7 @@ fn hung<P: Protocol>() {
 }
 for_each_engine!(a_hung_disk_performs_its_writes_when_it_responds_again, hung);
 
-fn unread<P: Protocol>() {
+fn unread<P: SimulatedEngine>() {
     for unguarded in [false, true] {
         let mut world = cluster::<P>(3);
         world.config.unguarded = unguarded;
@@ -338,7 +338,7 @@ fn unread<P: Protocol>() {
 }
 for_each_engine!(blocked_log_output_stops_elections_only_without_the_guard, unread);
 
-fn majority_runs<P: Protocol>() {
+fn majority_runs<P: SimulatedEngine>() {
     let mut ways = BTreeSet::new();
     for seed in 0..40 {
         let config = WorldConfig { nodes: 5, seed, ..WorldConfig::default() };
@@ -373,7 +373,7 @@ fn without_pre_votes_nodes_outside_the_majority_stay_down() {
     }
 }
 
-fn busy_leader<P: Protocol>() {
+fn busy_leader<P: SimulatedEngine>() {
     let mut world = cluster::<P>(3);
     world.config.cpu = CpuCost { per_record: Duration::from_millis(1), per_mebibyte: Duration::ZERO };
     let (before, burst) = (world.counts(), Burst { commands: 20, value_bytes: 1 });
