@@ -188,7 +188,7 @@ impl fmt::Debug for EngineName {
     }
 }
 
-/// A leader's epoch, ordered by round and then by node.
+/// The identity of one leadership, ordered by round and then by node.
 ///
 /// In Multi-Paxos each node has ballots of its own, so no two nodes share one. In Raft the round is the term. Only
 /// rounds are compared there, and the node is the vote or the leader.

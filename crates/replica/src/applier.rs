@@ -30,11 +30,11 @@ use crate::watchdog::{Iteration, Watchdog};
 pub(crate) enum ApplierJob {
     Apply {
         /// How many snapshot installations the engine knew of when it emitted these entries.
-        epoch: u64,
+        generation: u64,
         entries: Vec<SharedEntry>,
     },
     /// Like `Apply`, for a run of no-ops.
-    ApplyNoops { epoch: u64, run: Record },
+    ApplyNoops { generation: u64, run: Record },
     /// Replace the tables by this received snapshot.
     Install(Arc<SnapshotManifest>),
     /// Begin a step of writing every applied entry to the tables, and return the task that waits for that step.
@@ -72,12 +72,12 @@ const DRAIN_TIME_MAX: Duration = Duration::from_secs(2);
 /// entries must have been applied.
 pub(crate) fn try_apply(
     applier: &Mutex<Applier>,
-    epoch: u64,
+    generation: u64,
     entries: &mut Vec<SharedEntry>,
 ) -> Result<Option<AppliedHash>, FatalError> {
     let Some(mut applier) = applier.try_lock() else { return Ok(None) };
     let outcome = applier.unless_failed(|applier| {
-        if epoch != applier.epoch || !applier.machine.is_quick(entries) {
+        if generation != applier.generation || !applier.machine.is_quick(entries) {
             return Ok(None);
         }
         let replies = applier.apply(entries).map_err(fatal(FatalError::Machine))?;
@@ -120,7 +120,7 @@ pub(crate) struct Applier {
     pub(crate) counters: Arc<Counters>,
     pub(crate) watchdog: Arc<Watchdog>,
     /// The number of snapshots installed.
-    pub(crate) epoch: u64,
+    pub(crate) generation: u64,
     /// The last value reported to the engine.
     pub(crate) tick_interval: Option<Duration>,
     /// Why the state machine must not be used any more: it may have applied half of an entry.
@@ -151,7 +151,7 @@ impl Applier {
         self.watchdog.applier.set(Some(began));
         let mut put_back = None;
         match job {
-            ApplierJob::Apply { epoch, mut entries } if epoch == self.epoch => {
+            ApplierJob::Apply { generation, mut entries } if generation == self.generation => {
                 put_back = self.add_waiting(&mut entries, jobs);
                 self.apply_all(&entries).await?;
             }
@@ -176,11 +176,11 @@ impl Applier {
         Ok(())
     }
 
-    /// Executes any job but the entries of the current epoch.
+    /// Executes any job but the entries of the current generation.
     fn execute_other(&mut self, job: ApplierJob) -> Result<(), FatalError> {
         match job {
             ApplierJob::Apply { .. } => {}
-            ApplierJob::ApplyNoops { epoch, .. } if epoch != self.epoch || self.has_drained() => {}
+            ApplierJob::ApplyNoops { generation, .. } if generation != self.generation || self.has_drained() => {}
             ApplierJob::ApplyNoops { run, .. } => self.apply_noops(run).map_err(fatal(FatalError::Machine))?,
             ApplierJob::Install(manifest) => self.install(&manifest)?,
             ApplierJob::WriteTables(reply) => {
@@ -210,7 +210,9 @@ impl Applier {
     fn add_waiting(&self, entries: &mut Vec<SharedEntry>, jobs: &Receiver<ApplierJob>) -> Option<ApplierJob> {
         while entries.len() < ENTRIES_PER_BATCH_MAX {
             match jobs.try_iter().next() {
-                Some(ApplierJob::Apply { epoch, entries: more }) if epoch == self.epoch => entries.extend(more),
+                Some(ApplierJob::Apply { generation, entries: more }) if generation == self.generation => {
+                    entries.extend(more)
+                }
                 other => return other,
             }
         }
@@ -306,7 +308,7 @@ impl Applier {
         }
         let index = state.position.index;
         tracing::info!(index = index.0, "snapshot installed");
-        self.epoch += 1;
+        self.generation += 1;
         self.membership.lock().clone_from(&state.membership);
         self.applied.store(index.0, Ordering::Release);
         // The snapshot may cover these entries; their replies are lost.

@@ -86,7 +86,7 @@ pub(crate) struct Driver<E: Engine> {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) pending: Arc<Pending>,
     pub(crate) shared: SharedStatus,
-    pub(crate) backlog: Backlog,
+    pub(crate) unsynced: UnsyncedWrites,
     pub(crate) silence: QuorumSilence,
     pub(crate) snapshots: SnapshotHandle,
     pub(crate) consistency: ConsistencyCheck,
@@ -100,18 +100,18 @@ pub(crate) struct Driver<E: Engine> {
 /// The maximum size of the entries that wait for this node's disk; above it, the node rejects its own clients'
 /// proposals. A quorum may make progress without this disk. An engine that bounds its unwritten entries rejects
 /// earlier, and also rejects forwarded proposals.
-const BACKLOG_BYTES_MAX: usize = 256 << 20;
+const UNSYNCED_BYTES_MAX: usize = 256 << 20;
 
 /// Writes that are not durable yet.
 #[derive(Default)]
-pub(crate) struct Backlog {
+pub(crate) struct UnsyncedWrites {
     /// The writes in order, each with its size and start time.
     writes: VecDeque<(WriteId, usize, MonoTime)>,
     bytes: usize,
     persisted_at: MonoTime,
 }
 
-impl Backlog {
+impl UnsyncedWrites {
     fn written(&mut self, write: &Write) {
         let bytes = write.entries.size_bytes();
         self.writes.push_back((write.id, bytes, clock::now()));
@@ -272,11 +272,11 @@ impl<E: Engine> Driver<E> {
             match &input {
                 Input::Propose { id, .. } if abandoned.binary_search(id).is_ok() => continue,
                 Input::Persisted { write } => {
-                    let (bytes, duration) = self.backlog.persisted(*write, now);
+                    let (bytes, duration) = self.unsynced.persisted(*write, now);
                     self.shared.admission.on_write(bytes, duration);
                 }
                 Input::Message { from, .. } => self.silence.on_message(*from),
-                Input::Propose { id, .. } if self.backlog.bytes > BACKLOG_BYTES_MAX => {
+                Input::Propose { id, .. } if self.unsynced.bytes > UNSYNCED_BYTES_MAX => {
                     self.pending.respond([(*id, Response::Rejected(Rejection::Busy))]);
                     continue;
                 }
@@ -319,8 +319,8 @@ impl<E: Engine> Driver<E> {
         self.shared
             .is_quorum_silent
             .send_if_modified(|was_silent| std::mem::replace(was_silent, is_silent) != is_silent);
-        self.shared.watchdog.disk.set(self.backlog.oldest());
-        self.shared.counters.pending_writes.store(self.backlog.writes.len() as u64, Ordering::Relaxed);
+        self.shared.watchdog.disk.set(self.unsynced.oldest());
+        self.shared.counters.pending_writes.store(self.unsynced.writes.len() as u64, Ordering::Relaxed);
         if self.snapshots.policy.is_due(now, self.core.applied()) {
             self.snapshots.take(None);
         }
@@ -413,11 +413,11 @@ impl<E: Engine> Driver<E> {
         Ok(None)
     }
 
-    fn send_to_applier(&self, epoch: u64, entries: Vec<SharedEntry>) -> Result<(), FatalError> {
+    fn send_to_applier(&self, generation: u64, entries: Vec<SharedEntry>) -> Result<(), FatalError> {
         if entries.is_empty() {
             return Ok(());
         }
-        self.jobs.send(ApplierJob::Apply { epoch, entries }).map_err(|_| thread_ended("applier"))
+        self.jobs.send(ApplierJob::Apply { generation, entries }).map_err(|_| thread_ended("applier"))
     }
 
     fn trim(&self, position: LogId) -> Result<(), FatalError> {
@@ -504,7 +504,7 @@ impl<E: Engine> ActionHandler<E::Message> for Driver<E> {
     }
 
     fn write(&mut self, write: Write) -> Result<(), FatalError> {
-        self.backlog.written(&write);
+        self.unsynced.written(&write);
         self.change_log(LogChange::Write(write))
     }
 
@@ -521,21 +521,23 @@ impl<E: Engine> ActionHandler<E::Message> for Driver<E> {
 
     fn apply(&mut self, records: Vec<Record>) -> Result<(), FatalError> {
         self.snapshots.policy.count(&records);
-        let epoch = self.snapshots.installations.epoch();
+        let generation = self.snapshots.installations.generation();
         let mut entries = Vec::with_capacity(records.len());
         for record in records {
             if record.is_run() {
-                self.send_to_applier(epoch, std::mem::take(&mut entries))?;
-                self.jobs.send(ApplierJob::ApplyNoops { epoch, run: record }).map_err(|_| thread_ended("applier"))?;
+                self.send_to_applier(generation, std::mem::take(&mut entries))?;
+                self.jobs
+                    .send(ApplierJob::ApplyNoops { generation, run: record })
+                    .map_err(|_| thread_ended("applier"))?;
             } else {
                 entries.push(record.into_first());
             }
         }
         let is_next = entries.first().is_some_and(|entry| entry.index == self.core.applied().next());
         if is_next {
-            self.applied_here = applier::try_apply(&self.applier, epoch, &mut entries)?;
+            self.applied_here = applier::try_apply(&self.applier, generation, &mut entries)?;
         }
-        self.send_to_applier(epoch, entries)
+        self.send_to_applier(generation, entries)
     }
 
     fn serve(&mut self, reads: Vec<RequestId>) -> Result<(), FatalError> {

@@ -38,7 +38,7 @@ use crate::error::{AuthError, Error, Unknown};
 use crate::limit::Limit;
 use crate::read::Reader;
 use crate::space::SpaceMonitor;
-use queue::WriteQueue;
+use queue::ProposalQueue;
 
 pub use admission::Admitted;
 pub use batcher::{Batcher, WriteBatch};
@@ -58,7 +58,7 @@ pub struct Writer {
     reader: Arc<Reader>,
     space: Arc<SpaceMonitor>,
     /// The queue that the clients of HTTP and of the native protocol share.
-    queue: Arc<WriteQueue>,
+    queue: Arc<ProposalQueue>,
     rejection_logged_at: Mutex<Option<Instant>>,
 }
 
@@ -69,7 +69,7 @@ impl Writer {
             auth,
             reader,
             space,
-            queue: WriteQueue::proposing_once(),
+            queue: ProposalQueue::proposing_once(),
             rejection_logged_at: Mutex::default(),
         }
     }

@@ -1,9 +1,9 @@
 //! Installed snapshots that the engine does not know of yet. The driver and the simulator share this code.
 //!
 //! ```text
-//!   tables replaced ──▶ log trimmed to them ──▶ SnapshotInstalled ──▶ engine        epoch + 1
+//!   tables replaced ──▶ log trimmed to them ──▶ SnapshotInstalled ──▶ engine        generation + 1
 //!        │                                                              │
-//!        └─ entries of earlier epochs are skipped ◀─────────────────────┘ emits the entries that follow the snapshot
+//!        └─ entries of earlier generations are skipped ◀─────────────────────┘ emits the entries that follow the snapshot
 //! ```
 
 use std::collections::VecDeque;
@@ -16,20 +16,20 @@ use consensus_api::{AppliedMembership, AppliedState, Input, LogId, LogIndex, Mem
 pub struct Installations {
     /// Installed, but the log is not trimmed to them yet.
     waiting: VecDeque<AppliedState>,
-    epoch: u64,
+    generation: u64,
     applied: LogIndex,
 }
 
 impl Installations {
     /// Creates an empty tracker for tables that have applied everything up to `applied`.
     pub fn new(applied: LogIndex) -> Installations {
-        Installations { waiting: VecDeque::new(), epoch: 0, applied }
+        Installations { waiting: VecDeque::new(), generation: 0, applied }
     }
 
     /// Returns the number of installations that the engine knows of. Emitted entries carry this number, and the applier
     /// skips entries whose number differs from its own.
-    pub fn epoch(&self) -> u64 {
-        self.epoch
+    pub fn generation(&self) -> u64 {
+        self.generation
     }
 
     /// Records that the tables have applied everything up to `through`.
@@ -55,7 +55,7 @@ impl Installations {
         let is_next = self.waiting.front().is_some_and(|state| state.position == base);
         match is_next.then(|| self.waiting.pop_front()).flatten() {
             Some(AppliedState { log_time, membership, duplicates, .. }) => {
-                self.epoch += 1;
+                self.generation += 1;
                 let membership = membership.unwrap_or_else(|| AppliedMembership::initial(current()));
                 Input::SnapshotInstalled { base, log_time, membership, duplicates }
             }
@@ -82,7 +82,7 @@ mod tests {
         assert!(!installations.may_trim(at(5)));
         assert!(matches!(installations.trimmed::<()>(at(9), Arc::default), Input::SnapshotInstalled { .. }));
         assert!(installations.may_trim(at(9)));
-        assert_eq!(installations.epoch(), 1);
+        assert_eq!(installations.generation(), 1);
     }
 
     #[test]
@@ -90,6 +90,6 @@ mod tests {
         let mut installations = Installations::new(LogIndex(5));
         installations.installed(AppliedState { position: at(9), ..AppliedState::default() });
         assert_eq!(installations.trimmed::<()>(at(4), Arc::default), Input::Trimmed { base: at(4) });
-        assert_eq!(installations.epoch(), 0);
+        assert_eq!(installations.generation(), 0);
     }
 }

@@ -8,7 +8,7 @@ use runtime::time::Instant;
 
 use super::Writer;
 use super::node_session::outcome_in;
-use super::queue::WriteQueue;
+use super::queue::ProposalQueue;
 use super::waiter::Response;
 use crate::auth::{ATTEMPTS_MAX, Need, Permissions, Principal};
 use crate::error::{AuthError, Error};
@@ -21,15 +21,15 @@ const WRITE_BYTES: usize = 512;
 /// Executes multi-version commands in batches. Each command is executed at most once.
 pub struct MvccWriter {
     writer: Arc<Writer>,
-    writes: (Arc<WriteQueue>, MemoryPool),
+    writes: (Arc<ProposalQueue>, MemoryPool),
     /// Lease renewals have their own queue. Otherwise leases would expire behind a backlog of writes.
-    renewals: (Arc<WriteQueue>, MemoryPool),
+    renewals: (Arc<ProposalQueue>, MemoryPool),
 }
 
 impl MvccWriter {
     pub(crate) fn new(writer: Arc<Writer>, memory: &Memory) -> MvccWriter {
-        let writes = (WriteQueue::with_retries(), memory.writes.clone());
-        MvccWriter { writer, writes, renewals: (WriteQueue::with_retries(), memory.renewals.clone()) }
+        let writes = (ProposalQueue::with_retries(), memory.writes.clone());
+        MvccWriter { writer, writes, renewals: (ProposalQueue::with_retries(), memory.renewals.clone()) }
     }
 
     /// Checks the limits and the permissions, and executes the command. A compaction is written to the audit log.

@@ -144,12 +144,12 @@ mod tests {
 
     use super::*;
     use crate::testing::{FakeLog, Outcome};
-    use crate::write::queue::WriteQueue;
+    use crate::write::queue::ProposalQueue;
 
     struct SessionFixture {
         log: Arc<FakeLog>,
         writer: Arc<Writer>,
-        queue: Arc<WriteQueue>,
+        queue: Arc<ProposalQueue>,
     }
 
     impl SessionFixture {
@@ -157,7 +157,7 @@ mod tests {
         async fn start() -> SessionFixture {
             let log = FakeLog::alone();
             let service = log.service();
-            let node = SessionFixture { log, writer: service.writer.clone(), queue: WriteQueue::with_retries() };
+            let node = SessionFixture { log, writer: service.writer.clone(), queue: ProposalQueue::with_retries() };
             assert!(matches!(node.put([]).await, Response::Done(Ok(_))));
             node
         }

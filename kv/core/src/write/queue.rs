@@ -7,7 +7,7 @@
 //! A write is authorized before it is queued, and shares an entry only with writes that have the same version of the
 //! users. A queue proposes in one of two ways:
 //!
-//! | | [once](WriteQueue::proposing_once) | [with retries](WriteQueue::with_retries) |
+//! | | [once](ProposalQueue::proposing_once) | [with retries](ProposalQueue::with_retries) |
 //! | --- | --- | --- |
 //! | an entry gets no reply | the outcome is unknown | it is repeated in a [session](super::node_session) |
 //! | no permit is free | the writes wait [briefly](replica::throttle) | the writes wait for [up to 100 ms](permit_deadline), and then for a session |
@@ -48,7 +48,7 @@ fn permit_deadline(path_delay: Option<Duration>, previous_entry_at: Instant) -> 
 }
 
 /// The writes that wait for a shared entry.
-pub(super) struct WriteQueue {
+pub(super) struct ProposalQueue {
     throttle: Throttle,
     /// While this list is not empty, one task is about to take it. Its length is bounded by the memory that the writes
     /// have reserved, or by the short wait and the front end's limit on requests in progress.
@@ -59,10 +59,10 @@ pub(super) struct WriteQueue {
     previous_entry_at: Mutex<Instant>,
 }
 
-impl WriteQueue {
+impl ProposalQueue {
     /// Creates a queue that never repeats an entry.
-    pub(super) fn proposing_once() -> Arc<WriteQueue> {
-        Arc::new(WriteQueue {
+    pub(super) fn proposing_once() -> Arc<ProposalQueue> {
+        Arc::new(ProposalQueue {
             throttle: Throttle::new(PROPOSAL_PERMITS),
             waiting: Mutex::default(),
             idle_sessions: None,
@@ -72,9 +72,9 @@ impl WriteQueue {
     }
 
     /// Creates a queue that repeats an entry without a reply, and still executes each write at most once.
-    pub(super) fn with_retries() -> Arc<WriteQueue> {
+    pub(super) fn with_retries() -> Arc<ProposalQueue> {
         let (throttle, idle_sessions) = (Throttle::new(RETRYING_PERMITS), Some(Mutex::default()));
-        Arc::new(WriteQueue {
+        Arc::new(ProposalQueue {
             throttle,
             waiting: Mutex::default(),
             idle_sessions,

@@ -1,7 +1,7 @@
 //! A client's connection: reads requests, runs them, and writes responses, all in one task.
 //!
 //! ```text
-//!   read ─▶ backlog ─▶ in progress: at most 8 batches, 4 barriers, 2 scans ─▶ responses ─▶ write
+//!   read ─▶ queue ─▶ in progress: at most 8 batches, 4 barriers, 2 scans ─▶ responses ─▶ write
 //! ```
 //!
 //! While the task is blocked on a client that does not read, it reads no further requests, which gives backpressure.
@@ -37,11 +37,11 @@ use runtime::time::{Instant, Sleep, sleep_until};
 use tokio::sync::watch;
 use tokio::task::yield_now;
 
-use super::backlog::Backlog;
 use super::failure;
 use super::incoming::{Arrived, IncomingFrames, ReceiveError};
 use super::outgoing::write_all;
 use super::pipeline::{UNDIVIDED_GETS_MAX, part_requests};
+use super::request_queue::RequestQueue;
 use super::timing::RequestTimers;
 use super::work::{Done, read_from_disk, response_bytes, scan, wait_for_barrier, write};
 
@@ -165,7 +165,7 @@ struct ConnectionState {
     service: Arc<Service>,
     principal: Arc<Principal>,
     frames: IncomingFrames,
-    backlog: Backlog,
+    queue: RequestQueue,
     timers: RequestTimers,
     /// The batches, barriers and scans in progress. They are few, so each turn polls all of them.
     work: Vec<BoxFuture<'static, Done>>,
@@ -204,7 +204,7 @@ impl ConnectionState {
         ConnectionState {
             frames: IncomingFrames::new(service.memory().frames.for_account(account)),
             timers: RequestTimers::new(service.clone()),
-            backlog: Backlog::new(service.memory().requests.for_account(account)),
+            queue: RequestQueue::new(service.memory().requests.for_account(account)),
             service,
             principal,
             work: Vec::new(),
@@ -243,7 +243,7 @@ impl ConnectionState {
             has_input |= self.frames.is_large();
         }
         let is_overdue = poll_fn(|context| Poll::Ready(self.advance(context))).await?;
-        let may_read = !self.is_stopping && self.backlog.may_read();
+        let may_read = !self.is_stopping && self.queue.may_read();
         has_input |= may_read && !self.may_read;
         self.may_read = may_read;
         self.report_liveness()?;
@@ -260,28 +260,28 @@ impl ConnectionState {
             Event::Revoked(denial) => return Err(ConnectionError::Revoked(denial)),
             Event::Stopping => {
                 (self.is_stopping, self.may_read) = (true, false);
-                self.responses.extend(self.backlog.reject_all());
+                self.responses.extend(self.queue.reject_all());
             }
         }
         Ok(())
     }
 
-    /// Moves the requests from the backlog to their encoded responses, as far as possible. Returns whether a write has
+    /// Moves the requests from the request queue to their encoded responses, as far as possible. Returns whether a write has
     /// become overdue meanwhile.
     fn advance(&mut self, context: &mut Context<'_>) -> Result<bool, ConnectionError> {
         self.polled = 0;
         self.poll_work(context);
-        self.backlog.reject_overdue(&mut self.responses);
+        self.queue.reject_overdue(&mut self.responses);
         self.start_batch();
         self.poll_work(context);
         self.encode_responses()?;
         self.poll_work(context);
-        self.overdue = self.backlog.next_overdue().map(|due| Box::pin(sleep_until(due)));
+        self.overdue = self.queue.next_overdue().map(|due| Box::pin(sleep_until(due)));
         Ok(self.overdue.as_mut().is_some_and(|timer| timer.poll_unpin(context).is_ready()))
     }
 
     fn is_idle(&self) -> bool {
-        self.backlog.is_empty() && self.work.is_empty() && !self.has_next_part()
+        self.queue.is_empty() && self.work.is_empty() && !self.has_next_part()
     }
 
     /// Returns whether the connection can continue without waiting for an event.
@@ -289,7 +289,7 @@ impl ConnectionState {
         (!self.readable.is_empty() && !self.is_reading_values) || !self.responses.is_empty() || self.can_start_batch()
     }
 
-    /// Moves the requests of all complete frames to the backlog.
+    /// Moves the requests of all complete frames to the request queue.
     async fn receive(&mut self) -> Result<(), ConnectionError> {
         while let Some(Requests { timeout_ms, requests }) = self.frames.next_requests().await? {
             if requests.is_empty() {
@@ -305,8 +305,7 @@ impl ConnectionState {
             let timeout = of_client.min(self.service.settings().request_timeout);
             for request in requests {
                 let id = request.id;
-                if let Err(error) = self.backlog.push(&self.service, &self.principal, request, timeout, deadline).await
-                {
+                if let Err(error) = self.queue.push(&self.service, &self.principal, request, timeout, deadline).await {
                     self.responses.push(ClientResponse { id, response: Response::Failed(failure(error)) });
                 }
             }
@@ -359,7 +358,7 @@ impl ConnectionState {
     /// Returns whether writes are waiting and the limits allow another batch.
     fn can_start_batch(&self) -> bool {
         // One connection must leave memory for the results of other clients.
-        self.backlog.has_writes()
+        self.queue.has_writes()
             && self.batches < BATCHES_MAX
             && self.result_bytes < self.service.memory().results.capacity_bytes() / 2
     }
@@ -367,7 +366,7 @@ impl ConnectionState {
     /// Starts at most one batch, because the engine would write and send simultaneous batches together.
     fn start_batch(&mut self) {
         if self.can_start_batch()
-            && let Some(batch) = self.backlog.next_batch(self.service.write().batch_bytes_max())
+            && let Some(batch) = self.queue.next_batch(self.service.write().batch_bytes_max())
         {
             self.batches += 1;
             self.result_bytes += batch.result_bytes;
@@ -378,15 +377,15 @@ impl ConnectionState {
     /// Starts waiting gets and scans, up to the limits.
     fn start_reads(&mut self) {
         for consistency in [Consistency::Linearizable, Consistency::Lease, Consistency::Stale] {
-            if self.barriers[consistency as usize] < BARRIERS_MAX && self.backlog.has_gets(consistency) {
-                let gets = self.backlog.take_gets(consistency);
+            if self.barriers[consistency as usize] < BARRIERS_MAX && self.queue.has_gets(consistency) {
+                let gets = self.queue.take_gets(consistency);
                 self.barriers[consistency as usize] += 1;
                 self.work
                     .push(wait_for_barrier(self.service.clone(), self.principal.clone(), consistency, gets).boxed());
             }
         }
         while self.scans < SCANS_MAX {
-            let Some(next) = self.backlog.next_scan() else { break };
+            let Some(next) = self.queue.next_scan() else { break };
             self.scans += 1;
             self.work.push(scan(self.service.clone(), self.principal.clone(), next).boxed());
         }
@@ -398,7 +397,7 @@ impl ConnectionState {
                 self.reserved.push(reservation);
                 self.batches -= 1;
                 self.result_bytes -= result_bytes;
-                self.backlog.complete(responded.len(), bytes);
+                self.queue.complete(responded.len(), bytes);
                 self.responses.extend(responded);
             }
             Done::Barrier { consistency, gets, outcome } => {
@@ -406,7 +405,7 @@ impl ConnectionState {
                 match outcome {
                     Ok(()) => self.readable.extend(gets),
                     Err(failure) => {
-                        self.backlog.complete(gets.len(), gets.iter().map(|(_, key)| key.0.len()).sum());
+                        self.queue.complete(gets.len(), gets.iter().map(|(_, key)| key.0.len()).sum());
                         let failed = |(id, _)| ClientResponse { id, response: Response::Failed(failure.clone()) };
                         self.responses.extend(gets.into_iter().map(failed));
                     }
@@ -419,7 +418,7 @@ impl ConnectionState {
             Done::Scan { responded, bytes, reservation } => {
                 self.reserved.push(reservation);
                 self.scans -= 1;
-                self.backlog.complete(1, bytes);
+                self.queue.complete(1, bytes);
                 self.responses.push(responded);
             }
         }
@@ -447,14 +446,14 @@ impl ConnectionState {
         // Other responses must not count: a steady flow of large results would starve the gets.
         let values = frame.iter().filter(|responded| matches!(responded.response, Response::Got(_)));
         let mut bytes: usize = values.map(|responded| response_bytes(&responded.response)).sum();
-        let gets = part_requests(self.readable.len(), self.backlog.outstanding(), UNDIVIDED_GETS_MAX);
+        let gets = part_requests(self.readable.len(), self.queue.outstanding(), UNDIVIDED_GETS_MAX);
         let responses_max = frame.len() + gets.min(FRAME_REQUESTS_MAX);
         frame.reserve(gets);
         // Fetch the permissions for each frame, because a slow client can keep gets waiting beyond a revocation.
         let mut permissions = None;
         while bytes < FRAME_BYTES_TARGET && frame.len() + pending.len() < responses_max {
             let Some((id, key)) = self.readable.pop_front() else { break };
-            self.backlog.complete(1, key.len());
+            self.queue.complete(1, key.len());
             let permissions = permissions.get_or_insert_with(|| self.service.auth().permissions(&self.principal));
             let response = match self.service.read().try_get(permissions, key) {
                 Ok(Lookup::Found(item)) => Response::Got(item),
@@ -511,11 +510,11 @@ mod tests {
         let get = ClientRequest { id: 0, request };
         let (now, timeout) = (Instant::now(), Duration::from_secs(5));
         state
-            .backlog
+            .queue
             .push(&state.service, &state.principal, get, timeout, Deadline::new(now, now + timeout))
             .await
             .unwrap();
-        state.readable.extend(state.backlog.take_gets(Consistency::Stale).gets);
+        state.readable.extend(state.queue.take_gets(Consistency::Stale).gets);
         let mut frame = Vec::from_iter(responses.into_iter().map(|response| ClientResponse { id: 1, response }));
         state.read_from_memory(&mut frame);
         frame.last() == Some(&ClientResponse { id: 0, response: Response::Got(None) })

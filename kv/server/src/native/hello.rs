@@ -13,9 +13,9 @@ use kv_core::listener::{Busy, Connection, Stream, close_with};
 use runtime::time::timeout;
 use tokio::io::AsyncReadExt;
 
-use super::backlog::WINDOW;
 use super::failure;
 use super::outgoing::write_all;
+use super::request_queue::WINDOW;
 use super::view::View;
 
 /// The time limit for the exchange.

@@ -1,8 +1,8 @@
 //! Serves the native client protocol, which [`kv_api::wire`] defines.
 //!
 //! ```text
-//!   listener ─▶ hello ─┬─ requests ─▶ backlog ─┬─ writes ─▶ Writer::execute_all: an entry, perhaps a shared one
-//!                      │                       └─ reads ──▶ a shared read barrier, tables
+//!   listener ─▶ hello ─┬─ requests ─▶ queue ─┬─ writes ─▶ Writer::execute_all: an entry, perhaps a shared one
+//!                      │                     └─ reads ──▶ a shared read barrier, tables
 //!                      └─ watches ─▶ a Watcher for each
 //! ```
 //!
@@ -11,12 +11,12 @@
 //! responses. So batches grow with the load, and a single request does not wait. Large groups of requests take several
 //! turns; `pipeline.rs` explains why.
 
-mod backlog;
 mod connection;
 mod hello;
 mod incoming;
 mod outgoing;
 mod pipeline;
+mod request_queue;
 mod shared_watches;
 #[cfg(test)]
 mod tests;

@@ -54,14 +54,14 @@ pub(super) struct Gets {
 pub(super) struct Scan {
     pub(super) id: u64,
     pub(super) range: KeyRange,
-    /// The bytes that this scan adds to the backlog.
+    /// The bytes that this scan adds to the request queue.
     pub(super) bytes: usize,
     pub(super) limit: u32,
     pub(super) consistency: Consistency,
     pub(super) timeout: Duration,
 }
 
-pub(super) struct Backlog {
+pub(super) struct RequestQueue {
     writes: Batcher<Write>,
     /// No waiting write must start before this time.
     first_start_by: Option<Instant>,
@@ -73,10 +73,10 @@ pub(super) struct Backlog {
     reservation: Reservation,
 }
 
-impl Backlog {
-    pub(super) fn new(memory: MemoryPool) -> Backlog {
+impl RequestQueue {
+    pub(super) fn new(memory: MemoryPool) -> RequestQueue {
         let (writes, gets, scans, reservation) = Default::default();
-        Backlog { writes, first_start_by: None, gets, scans, open: 0, open_bytes: 0, memory, reservation }
+        RequestQueue { writes, first_start_by: None, gets, scans, open: 0, open_bytes: 0, memory, reservation }
     }
 
     /// Reserves memory for the outstanding requests, and returns whether more requests may be read. A request's size is
@@ -150,7 +150,7 @@ impl Backlog {
         self.writes.next_batch_of(requests, bytes_max, |first, next| next.deadline.is_close_to(first.deadline, now))
     }
 
-    /// Returns when [`Backlog::reject_overdue`] must be called next.
+    /// Returns when [`RequestQueue::reject_overdue`] must be called next.
     pub(super) fn next_overdue(&self) -> Option<Instant> {
         self.first_start_by.filter(|_| self.has_writes())
     }

@@ -1,4 +1,4 @@
-//! Measures the requests of a connection, including their time in the backlog. It reads the clock once per frame.
+//! Measures the requests of a connection, including their time in the request queue. It reads the clock once per frame.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use runtime::time::Instant;
 
 pub(super) struct RequestTimers {
     service: Arc<Service>,
-    /// The outstanding requests by id. The backlog bounds their number.
+    /// The outstanding requests by id. The request queue bounds their number.
     open: BTreeMap<u64, (Operation, Instant)>,
 }
 

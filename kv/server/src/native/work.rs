@@ -1,4 +1,4 @@
-//! Executes the requests that a connection has taken from its backlog.
+//! Executes the requests that a connection has taken from its request queue.
 
 use std::sync::Arc;
 
@@ -13,8 +13,8 @@ use kv_core::write::WriteBatch;
 use kv_core::{Error, Service};
 use runtime::time::Instant;
 
-use super::backlog::{Gets, Scan, Write};
 use super::failure;
+use super::request_queue::{Gets, Scan, Write};
 
 /// Work that has finished.
 pub(super) enum Done {

@@ -1,4 +1,4 @@
-//! The backlog of a connection.
+//! The request queue of a connection.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
@@ -18,8 +18,8 @@ use kv_core::testing::{FakeLog, anonymous};
 use kv_core::write::Deadline;
 use runtime::time::Instant;
 
-use super::backlog::{Backlog, WINDOW};
 use super::pipeline::UNDIVIDED_WRITES_MAX;
+use super::request_queue::{RequestQueue, WINDOW};
 
 fn deadline() -> Deadline {
     Deadline::new(Instant::now(), Instant::now() + Duration::from_secs(60))
@@ -27,12 +27,12 @@ fn deadline() -> Deadline {
 
 struct Connection {
     service: Arc<Service>,
-    backlog: Backlog,
+    queue: RequestQueue,
 }
 
 impl Connection {
     fn to(service: &Arc<Service>) -> Connection {
-        Connection { service: service.clone(), backlog: Backlog::new(service.memory().requests.clone()) }
+        Connection { service: service.clone(), queue: RequestQueue::new(service.memory().requests.clone()) }
     }
 
     fn with(requests: impl IntoIterator<Item = ClientRequest>) -> Connection {
@@ -43,15 +43,13 @@ impl Connection {
 
     fn push(&mut self, request: ClientRequest) -> Result<(), ErrorCode> {
         let pushed =
-            self.backlog.push(&self.service, &anonymous(), request, Duration::from_secs(1), deadline()).now_or_never();
+            self.queue.push(&self.service, &anonymous(), request, Duration::from_secs(1), deadline()).now_or_never();
         pushed.expect("no limit is reached").map_err(|error| error.code())
     }
 
     /// Returns the ids and the size of the next batch.
     fn next_batch(&mut self) -> Option<(Vec<u64>, usize)> {
-        self.backlog
-            .next_batch(usize::MAX)
-            .map(|batch| (batch.tags.iter().map(|write| write.id).collect(), batch.bytes))
+        self.queue.next_batch(usize::MAX).map(|batch| (batch.tags.iter().map(|write| write.id).collect(), batch.bytes))
     }
 }
 
@@ -74,9 +72,9 @@ fn waiting_writes_become_one_batch_in_order() {
     let mut connection = Connection::with((1..=100).map(|id| put(id, 256)));
     let (ids, bytes) = connection.next_batch().expect("writes are waiting");
     assert_eq!(ids, Vec::from_iter(1..=100));
-    assert!(connection.next_batch().is_none() && !connection.backlog.is_empty());
-    connection.backlog.complete(100, bytes);
-    assert!(connection.backlog.is_empty());
+    assert!(connection.next_batch().is_none() && !connection.queue.is_empty());
+    connection.queue.complete(100, bytes);
+    assert!(connection.queue.is_empty());
 }
 
 #[test]
@@ -85,7 +83,7 @@ fn a_large_group_of_writes_becomes_equal_batches_in_order() {
     let mut connection = Connection::with((1..=2 * half).map(|id| put(id, 256)));
     assert_eq!(connection.next_batch().unwrap().0, Vec::from_iter(1..=half));
     assert_eq!(connection.next_batch().unwrap().0, Vec::from_iter(half + 1..=2 * half));
-    assert!(!connection.backlog.has_writes());
+    assert!(!connection.queue.has_writes());
 }
 
 #[test]
@@ -101,7 +99,7 @@ fn gets_are_grouped_by_consistency() {
     use Consistency::{Lease, Linearizable, Stale};
     let mut connection = Connection::with([get(1, "a", Linearizable), get(2, "b", Stale), get(3, "c", Linearizable)]);
     let ids =
-        |consistency| connection.backlog.take_gets(consistency).gets.into_iter().map(|(id, _)| id).collect::<Vec<_>>();
+        |consistency| connection.queue.take_gets(consistency).gets.into_iter().map(|(id, _)| id).collect::<Vec<_>>();
     assert_eq!([Linearizable, Stale, Lease].map(ids), [vec![1, 3], vec![2], vec![]]);
 }
 
@@ -117,16 +115,15 @@ fn an_invalid_request_is_rejected_at_once_and_affects_no_other() {
 
 #[test]
 fn a_full_window_takes_no_requests_until_one_has_its_response() {
-    let Connection { mut backlog, .. } =
-        Connection::with((1..=WINDOW as u64).map(|id| get(id, "k", Consistency::Stale)));
-    assert!(!backlog.may_read());
-    backlog.complete(1, 0);
-    assert!(backlog.may_read());
+    let Connection { mut queue, .. } = Connection::with((1..=WINDOW as u64).map(|id| get(id, "k", Consistency::Stale)));
+    assert!(!queue.may_read());
+    queue.complete(1, 0);
+    assert!(queue.may_read());
     let mut heavy = Connection::with((1..=16).map(|id| put(id, 1 << 20)));
-    assert!(!heavy.backlog.may_read());
+    assert!(!heavy.queue.may_read());
     let (ids, bytes) = heavy.next_batch().unwrap();
-    heavy.backlog.complete(ids.len(), bytes);
-    assert!(heavy.backlog.may_read());
+    heavy.queue.complete(ids.len(), bytes);
+    assert!(heavy.queue.may_read());
 }
 
 #[test]
@@ -135,7 +132,7 @@ fn many_connections_have_no_more_outstanding_bytes_than_the_node_allows() {
     let large = |id| write(id, Command::Put { key: Data::from("k"), value: value.clone(), expect: Expect::Any });
     let (mut connections, mut taken_mb) = (Vec::from_iter((0..100).map(|_| Connection::to(&service))), 0);
     for connection in &mut connections {
-        while connection.backlog.may_read() {
+        while connection.queue.may_read() {
             taken_mb += 1;
             connection.push(large(taken_mb as u64)).unwrap();
         }
@@ -151,13 +148,13 @@ fn many_connections_have_no_more_outstanding_bytes_than_the_node_allows() {
 fn a_stopping_node_rejects_only_requests_that_were_not_started() {
     let mut connection = Connection::with([put(1, 1), put(2, 1 << 20), get(3, "k", Consistency::Lease)]);
     assert_eq!(connection.next_batch().unwrap().0, [1]);
-    let ids: Vec<u64> = connection.backlog.reject_all().iter().map(|rejected| rejected.id).collect();
+    let ids: Vec<u64> = connection.queue.reject_all().iter().map(|rejected| rejected.id).collect();
     assert_eq!(ids, [2, 3], "the batch is in progress and gets its own response");
-    assert!(!connection.backlog.is_empty());
+    assert!(!connection.queue.is_empty());
 }
 
 #[test]
-fn ranges_have_a_length_limit_and_count_towards_the_backlog() {
+fn ranges_have_a_length_limit_and_count_towards_the_queue() {
     let scan = |id: u64, start: usize, end: usize| {
         let range = KeyRange::between(vec![b'k'; start], vec![b'l'; end]);
         ClientRequest { id, request: Request::Scan { range, limit: 1, consistency: Consistency::Stale } }
@@ -167,13 +164,13 @@ fn ranges_have_a_length_limit_and_count_towards_the_backlog() {
         assert_eq!(connection.push(scan(1, start, end)), Err(ErrorCode::TooLarge));
     }
     let mut taken = 0;
-    while connection.backlog.may_read() {
+    while connection.queue.may_read() {
         taken += 1;
         connection.push(scan(taken, longest, longest)).unwrap();
     }
     assert_eq!(taken as usize, (16_usize << 20).div_ceil(2 * longest));
-    assert_eq!(connection.backlog.reject_all().len(), taken as usize);
-    assert!(connection.backlog.is_empty() && connection.backlog.may_read());
+    assert_eq!(connection.queue.reject_all().len(), taken as usize);
+    assert!(connection.queue.is_empty() && connection.queue.may_read());
 }
 
 #[test]
