@@ -151,7 +151,7 @@ impl Run {
         limit: impl Fn(&Run) -> Duration,
     ) -> Result<(), RunError> {
         let began = self.world.now();
-        let installed = |run: &Run| run.world.process(follower).map_or(0, |process| process.epoch);
+        let installed = |run: &Run| run.world.process(follower).map_or(0, |process| process.generation);
         while self.world.now().since(began) < limit(self) && installed(self) <= SNAPSHOTS_MAX {
             let committed = self.world.last_committed();
             for _ in 0..2 {

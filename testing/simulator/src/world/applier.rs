@@ -23,24 +23,24 @@ const DIGEST_EVERY: u64 = 8;
 pub(crate) enum Job {
     Apply {
         /// The number of snapshot installations that the engine knew of when it committed the entries.
-        epoch: u64,
+        generation: u64,
         entries: Vec<SharedEntry>,
     },
     Install(Arc<SnapshotManifest>),
 }
 
-/// Takes the first job, merged with the entries behind it. Skips entries of another epoch: an installed snapshot has
+/// Takes the first job, merged with the entries behind it. Skips entries of another generation: an installed snapshot has
 /// replaced their tables.
-pub(crate) fn next_job(jobs: &mut VecDeque<Job>, current_epoch: u64) -> Option<Job> {
+pub(crate) fn next_job(jobs: &mut VecDeque<Job>, current_generation: u64) -> Option<Job> {
     let mut all = Vec::new();
     while let Some(Job::Apply { .. }) = jobs.front() {
-        if let Some(Job::Apply { epoch, entries }) = jobs.pop_front()
-            && epoch == current_epoch
+        if let Some(Job::Apply { generation, entries }) = jobs.pop_front()
+            && generation == current_generation
         {
             all.extend(entries);
         }
     }
-    if all.is_empty() { jobs.pop_front() } else { Some(Job::Apply { epoch: current_epoch, entries: all }) }
+    if all.is_empty() { jobs.pop_front() } else { Some(Job::Apply { generation: current_generation, entries: all }) }
 }
 
 impl World {
@@ -53,11 +53,11 @@ impl World {
         self.record(Event::Committed(id, entries.clone()));
         let Some(process) = self.process_mut(id) else { return Ok(false) };
         process.snapshots.policy.count(&records);
-        let epoch = process.snapshots.installations.epoch();
-        if self.takes_fast_path(id, epoch, &entries) {
+        let generation = process.snapshots.installations.generation();
+        if self.takes_fast_path(id, generation, &entries) {
             return self.apply_on_fast_path(id, &entries);
         }
-        self.enqueue_job(id, Job::Apply { epoch, entries });
+        self.enqueue_job(id, Job::Apply { generation, entries });
         Ok(false)
     }
 
@@ -80,7 +80,7 @@ impl World {
 
     pub(crate) fn apply(&mut self, id: NodeId) -> Result<(), Violation> {
         let Some(process) = self.process_mut(id) else { return Ok(()) };
-        let job = next_job(&mut process.jobs, process.epoch);
+        let job = next_job(&mut process.jobs, process.generation);
         if !process.jobs.is_empty() {
             self.schedule_apply(id);
         }

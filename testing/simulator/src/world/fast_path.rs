@@ -15,11 +15,11 @@ use crate::trace::Event;
 use crate::world::World;
 
 impl World {
-    /// Returns whether a node applies these committed entries of an epoch on the fast path.
-    pub(super) fn takes_fast_path(&self, id: NodeId, epoch: u64, entries: &[SharedEntry]) -> bool {
+    /// Returns whether a node applies these committed entries of a generation on the fast path.
+    pub(super) fn takes_fast_path(&self, id: NodeId, generation: u64, entries: &[SharedEntry]) -> bool {
         let Some(process) = self.process(id).filter(|_| self.config.fast_path) else { return false };
         let is_next = entries.first().is_some_and(|entry| entry.index == process.core.applied().next());
-        is_next && epoch == process.epoch && process.machine.is_quick(entries)
+        is_next && generation == process.generation && process.machine.is_quick(entries)
     }
 
     /// Applies the entries at once. Returns true if the node has crashed.

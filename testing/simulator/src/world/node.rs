@@ -90,7 +90,7 @@ pub(crate) struct Process {
     /// The tick interval that the engine was last given.
     pub(crate) tick_interval: Option<Duration>,
     pub(crate) messages_received: u64,
-    pub(crate) epoch: u64,
+    pub(crate) generation: u64,
     pub(crate) snapshots: SnapshotState,
     pub(crate) log_reads: VecDeque<LogRead>,
     /// Whether the process is suspended, as by SIGSTOP.
@@ -256,7 +256,7 @@ impl SimulatedNode {
             jobs: VecDeque::new(),
             tick_interval: None,
             messages_received: 0,
-            epoch: 0,
+            generation: 0,
             snapshots: SnapshotState::new(&world.snapshots, &self.snapshots, applied),
             log_reads: VecDeque::new(),
             paused: false,

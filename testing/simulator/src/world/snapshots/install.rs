@@ -48,7 +48,7 @@ impl World {
         let Some(process) = self.process_mut(id) else { return Ok(true) };
         let state = process.machine.reload();
         let state = state.map_err(|error| Violation::engine(id, error))?;
-        process.epoch += 1;
+        process.generation += 1;
         self.checks.installed(id, manifest, &state)?;
         self.record(Event::SnapshotInstalled(id, state.position.index));
         self.compare_store(id)?;
