@@ -67,6 +67,8 @@ BUILD_DEMO = $(CARGO) build --profile demo --no-default-features $(addprefix --p
 # The packages and the published figures use one selection, so the measured code has the features of the shipped code.
 BUILD_RELEASE = $(CARGO) build --release --locked $(addprefix --package ,kv-service kv-engines compare)
 
+RUSTDOC = RUSTDOCFLAGS='--deny warnings' $(CARGO) doc --lib --no-deps
+
 # The recorded formats of this version.
 RELEASE = testing/releases/$(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 
@@ -97,7 +99,7 @@ Explore and measure:
   make switch        measure a switch of the engine
   make overload      measure latency beside idle connections, slow clients and hostile users
   make fit           measure the cost model of simulations on this machine
-  make site          write the report of the published comparison to target/site
+  make site          build the book with rustdoc, the playground and the reports in target/site
 
 Further checks of every commit (.ci/run runs them all):
   make check         run only the tests that need no RocksDB
@@ -253,7 +255,7 @@ lint: deps
 	$(CARGO) package --quiet --no-verify --allow-dirty --no-metadata $(LIBRARY:%=--package %)
 	$(CARGO) clippy --all-targets -- --deny warnings
 	$(CARGO) clippy --package quorate --no-default-features -- --deny warnings
-	RUSTDOCFLAGS='--deny warnings' $(CARGO) doc --lib --no-deps
+	$(RUSTDOC)
 
 portability: deps
 	scripts/check-portability
@@ -324,12 +326,10 @@ fit: deps
 	$(BUILD_RELEASE) --bin kv-engines --bin compare
 	target/release/compare --fit $(FLAGS)
 
-# Of these files, docs/comparison keeps only results.json, summary.md and the plots that a page shows.
-site:
+site: deps
 	$(BUILD) --bin compare
-	mkdir -p target/site
-	cp docs/comparison/results.json target/site/
-	target/debug/compare --report --recorded-plans --out target/site
+	$(RUSTDOC)
+	scripts/build-site target/debug/compare target/doc
 
 # It does not wait for a quiet machine, because `make cluster` may still be running.
 switch: deps

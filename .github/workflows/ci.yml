@@ -41,7 +41,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - uses: ./.github/actions/setup
-      - run: .ci/run lint portability
+      - run: .ci/run lint site portability
 
   macos:
     runs-on: macos-15
