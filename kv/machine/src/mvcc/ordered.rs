@@ -7,6 +7,9 @@
 //! The index and the set of deletions find the later creations and deletions within a range by their stamps. If a key
 //! has changed since the revision, the links of the change log lead back to its item. The range is processed in steps,
 //! between which the state machine may apply entries: each step sees the same revision for its own part of the range.
+//!
+//! With n keys, a count takes O((1 + c) log n), where c keys of the range were created or deleted since the revision. A
+//! page of p items adds O(p), and up to two reads of records for each of its keys that has changed since.
 
 use bytes::BytesMut;
 use kv_api::mvcc::{KEY_WORK_BYTES, Range, Rejection, SortBy, VALUE_WORK_BYTES};

@@ -81,7 +81,7 @@ impl Listing {
 }
 
 impl KvReader {
-    /// Validates a range and begins to read it. May wait for the disk. `docs/storage.md` states the cost.
+    /// Validates a range and begins to read it. May wait for the disk. The module `mvcc::ordered` states the cost.
     ///
     /// Returns `None` if only [`read`](KvReader::read) can serve the range. That is the case if the range is not
     /// [supported](Listing::supports), if no mvcc command was ever applied, or if the node no longer has all deletions

@@ -8,6 +8,9 @@
 //!
 //! Each write takes effect at once, in order, so the tables are always the state at some applied index. The table writer
 //! has a thread of its own once a replica runs it. Until then, a thread that waits for a write does the work itself.
+//!
+//! Ingested SST files would save the memtable, but such a file can survive a crash that loses an earlier write to the
+//! memtable. The tables would then not be the state at any applied index.
 
 use std::collections::VecDeque;
 

@@ -13,6 +13,11 @@
 //! of the emptiest block is dropped, so a rewrite writes less than twice as much as it frees. This is the greedy policy
 //! of Rosenblum and Ousterhout, "The design and implementation of a log-structured file system" (1992).
 //!
+//! With the store's own budget for deleted records, B bytes of remaining changes in blocks and V bytes of long values
+//! take at most 2.25 B + 1.5 V + 224 MiB by default. Each change counts with 16 bytes more, rounded up by at most a
+//! quarter, and to at least 64 bytes. The bound excludes the files that snapshots keep, the time just after a large
+//! deletion, and a nearly full disk.
+//!
 //! Blocks are local to a node. No reply, digest or quota depends on which blocks are rewritten.
 
 use std::collections::{BTreeMap, BTreeSet};
