@@ -2,7 +2,7 @@
 //!
 //! Implement [`InMemoryStateMachine`], [`OnDiskStateMachine`] or [`DatabaseStateMachine`],
 //! start a [`Node`] on each machine with a [`Builder`], and
-//! propose commands at any node. `docs/embedding.md` leads through a whole program.
+//! propose commands at any node. `docs/tutorials/embed.md` leads through a whole program.
 //!
 //! ```
 //! use quorate::testing::Cluster;

@@ -16,8 +16,8 @@ use crate::common::{unique_address, within_limit};
 
 #[test]
 fn the_document_lists_the_whole_example_in_at_most_40_lines() {
-    let (source, document) = (include_str!("../src/main.rs"), include_str!("../../../docs/embedding.md"));
-    assert!(document.contains(&format!("```rust\n{source}```\n")), "copy src/main.rs into docs/embedding.md");
+    let (source, document) = (include_str!("../src/main.rs"), include_str!("../../../docs/tutorials/embed.md"));
+    assert!(document.contains(&format!("```rust\n{source}```\n")), "copy src/main.rs into the tutorial");
     assert!(source.lines().count() <= 40);
     assert!(include_str!("../src/bin/accounts.rs").lines().count() < 150);
 }

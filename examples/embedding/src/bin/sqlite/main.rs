@@ -1,4 +1,4 @@
-//! Replicated SQLite. Each line of input is a request; `docs/embedding.md` leads through them.
+//! Replicated SQLite. Each line of input is a request; `docs/own-database.md` leads through them.
 
 mod notes;
 
