@@ -36,9 +36,78 @@ use crate::time::{LogTime, MonoTime};
 ///   one write · messages, each with the write it waits for · commit index · read states · log reads · snapshots
 /// ```
 ///
-/// A protocol has no clock, no I/O, and no randomness but its seed. The [durability rule](crate::Engine) applies.
-/// Libraries with a `Ready` loop, such as etcd/raft and raft-rs, map onto this trait one to one; see the table in
-/// `docs/engines.md`.
+/// `docs/engines.md` shows how to write, test and compare a protocol.
+///
+/// # The contract
+///
+/// 1. **A protocol is deterministic.** It uses no clock, disk, socket or thread, and no randomness but
+///    [`EngineConfig::seed`]. The conformance suite compares two runs by their `Debug` text, so leave memory addresses
+///    and a library's random state out of that text.
+/// 2. **A vote, a promise or an acknowledgement waits for its write**, which it names in [`Outgoing::after`].
+///    `engine_core::log_writer` provides that id. A leader counts its own copy of an entry only after
+///    [`ProtocolInput::Persisted`], which arrives before any response to a message that waited for the write.
+/// 3. **A committed entry is on a write quorum of disks**, and never changes. Only a no-op is exempt, and only with
+///    [`EngineInfo::has_implicit_noops`].
+/// 4. **Messages may be lost, duplicated, late and out of order.** Retransmit every message that matters, but not
+///    merely because no response has arrived: on a slow link or disk, the copy would queue behind the original. First
+///    ask the peer what it has received, as `engine_core::inflights` does.
+/// 5. **A rejection promises that the command is never applied.** Do not reject a command that may have been appended.
+/// 6. **Everything has a bound**, from [`EngineConfig::limits`]. At the bound, [`append`](Self::append) returns
+///    [`Rejection::Busy`], and the adapter lets a limited number of commands wait.
+/// 7. **[`EngineInfo`] lists only what the protocol implements.** List [`ReadMode::Lease`] only if the voters honour
+///    leases, and set [`EngineInfo::has_flexible_quorums`] only if the quorums follow [`EngineConfig::write_quorum`].
+/// 8. **A requested snapshot may never arrive.** Keep sending heartbeats, and request it again. After
+///    [`ProtocolInput::SnapshotInstalled`], remove the entries that contradict the snapshot.
+/// 9. **All nodes write an entry under the ballot of the leader that sent it**, and the ballot names that leader. If a
+///    library knows only terms, fill in the node where the entry is created, and send it with the entry. An entry that
+///    the protocol appends by itself, such as a no-op, has log time zero.
+/// 10. **Hard state is stored as a [`HardState`](crate::HardState)**, because `inspect` and the simulator read it.
+///     [`HardState::encode_with`](crate::HardState::encode_with) adds bytes of the protocol's own.
+/// 11. **An impossible state fails an `assert!`**, in release builds too. A disk that contradicts itself is an error of
+///     [`recover`](Self::recover).
+///
+/// The adapter adds the options `uncommitted-entries-max` and `inflight-messages-max`, whose values are in
+/// [`EngineConfig::limits`]. A protocol with elections can list `engine_core::PRE_VOTE` and
+/// `engine_core::CHECK_QUORUM`, whose values are in [`EngineConfig::timing`].
+///
+/// # Protocols in which any node proposes
+///
+/// A protocol that sets [`EngineInfo::appends_at_any_node`] follows these rules too, except that a ballot need not name
+/// a leader. In addition:
+///
+/// - It gets [`append`](Self::append) at the node that received the command, and keeps the command through all changes
+///   of leader, until it is decided or [abandoned](Self::abandon_commands).
+/// - It numbers the commands of its own node as [`Payload::Hedged`], so that only the first committed copy takes
+///   effect. Its leader may also get a command of another node, which it must not number.
+/// - It raises the timestamp of a command to the last [`ProtocolInput::Clock`] when it proposes the command.
+/// - [`Leadership::leader`] names the one node that coordinates. That node appends ticks, checks membership changes,
+///   ends eras and expires etcd's leases. A protocol can agree on that node with [`Payload::Leader`].
+/// - State that does not fit into an entry belongs in [`Write::slot_states`]. A slot with a state must have an entry,
+///   and a committed value must be on a write quorum as an entry, not only in slot states.
+/// - If nodes decide without the leader, ReadIndex and leases are unsafe. [`read_mode`](Self::read_mode) must then map
+///   [`ReadMode::Index`] to [`ReadMode::Quorum`].
+///
+/// # Libraries with a `Ready` loop
+///
+/// The calls of etcd/raft and raft-rs map onto this trait one to one:
+///
+/// | `RawNode` | `Protocol` |
+/// | --- | --- |
+/// | `tick()`, after a fixed interval | `step(now, Tick)`, when `deadline()` is due |
+/// | `step(message)` | `step(now, Message { from, message })` |
+/// | `propose(data)`, `propose_conf_change` | `append(payload, log_time)` |
+/// | `read_index(ctx)` | `step(now, ReadIndex { context, mode })` |
+/// | `campaign()` | `step(now, Campaign)` |
+/// | `transfer_leader(to)` | `transfer_leadership(to)` |
+/// | `ready()` | `take_output()` |
+/// | `Ready::entries`, `Ready::hard_state` | `output.write`, which stores both atomically |
+/// | `Ready::messages` | `output.messages` with `after: WriteId(0)` |
+/// | `Ready::persisted_messages` | `output.messages` with the id of the write in `after` |
+/// | `Ready::committed_entries` | `output.commit_index`; the adapter reads and applies the entries |
+/// | `Ready::read_states` | `output.read_states` |
+/// | `on_persist_ready(number)`, `advance_append` | `step(now, Persisted { write })` |
+/// | `Storage::entries` | `output.log_read`, and later `step(now, EntriesRead { id, entries })` |
+/// | `MsgSnapshot`, `Storage::snapshot` | `output.snapshots`; the receiver gets `SnapshotInstalled` |
 pub trait Protocol: Debug + Send + Sized + 'static {
     /// The type of the messages between nodes.
     type Message: Serialize + DeserializeOwned + PartialEq + Debug + Send + 'static;

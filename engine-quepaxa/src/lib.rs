@@ -41,6 +41,12 @@
 //! Limitations: quorums are majorities, and every linearizable read asks a majority. Termination assumes that the
 //! network cannot see the priorities, which the transport's encryption ensures.
 //!
+//! # What is synced before what
+//!
+//! - A recorder responds only after its register is synced, also to the proposer of its own node.
+//! - Proposals wait for no write, so the leader sends an entry while it syncs its own copy.
+//! - A decision is announced without another sync, because the registers of a majority determine it.
+//!
 //! # Source files
 //!
 //! ```text

@@ -8,6 +8,18 @@
 //!                 SequentialLog ──not cached──▶ log reads, snapshots      storage.rs, catch_up.rs
 //! ```
 //!
+//! | the library | this crate |
+//! | --- | --- |
+//! | reads its log synchronously | reports older entries as temporarily unavailable, and issues a log read |
+//! | draws timeouts from the thread's generator | replaces them before each tick with timeouts from the seed |
+//! | sends snapshots in its messages | leaves that to the driver, and restarts the library after an installation |
+//! | sends a message for each proposal | appends without sending, and broadcasts once for each output |
+//! | drops reads at a new leader, and may serve stale reads at a removed leader | holds these reads back |
+//! | relies on a stored commit index for its members | takes a change in the log as proof of the previous commit |
+//!
+//! The library elects no leader if a sync takes longer than an election timeout. After a membership change, it needs a
+//! majority of the old voters until the new voters know that the change is committed.
+//!
 //! The library elects, replicates, commits, confirms reads and transfers leadership. It limits the messages in flight
 //! by number only, so `inflight_bytes_max` has no effect. Its leases count ticks, which a paused process misses, so they
 //! are not offered.

@@ -63,7 +63,7 @@ impl Storage {
             check_quorum: config.timing.checks_quorum(),
             max_size_per_msg: config.limits.message_bytes_max as u64,
             max_inflight_msgs: config.limits.inflight_messages_max,
-            // Unsafe where messages can be lost: see docs/engines.md.
+            // Unsafe where messages can be lost: see findings/raft-rs-batch-append.sh.
             batch_append: false,
             ..Config::default()
         };

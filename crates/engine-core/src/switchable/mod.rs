@@ -6,11 +6,45 @@
 //! ```
 //!
 //! An era ends at its first committed [StopSign](consensus_api::Payload::StopSign) that is not void. Three rules
-//! make that safe; `docs/protocols.md` has the counter-examples.
+//! make that safe:
 //!
 //! 1. Nothing leaves a protocol once it has committed the StopSign: no commit index above it, no message, no read.
 //! 2. A node enters the next era by one atomic write, after which it has every entry up to the StopSign and none above.
 //! 3. A protocol sees only its own era: its entries, its messages, and the completions of its own writes and reads.
+//!
+//! The era is the upper half of a ballot's round, so ballots keep growing, and each ballot identifies its protocol.
+//!
+//! # Cases and counter-examples
+//!
+//! - **A leader proposes a StopSign** only after it has committed the entries of its predecessors. Otherwise it might
+//!   not know of a membership change.
+//! - **A later leader of the old era may append entries after the StopSign.** The commit index stops at the StopSign.
+//!   Otherwise one node applies entry 41 of the old era, and another node applies entry 41 of the new era.
+//! - **A node that missed the switch** fetches the missing entries when it gets any message from a later era, and a
+//!   message from an earlier era gets a response that names the current era. Otherwise, with one node in each era and
+//!   the third down, neither era has a quorum.
+//! - **A node keeps its log and its old protocol until it has fetched everything.** Otherwise node 2 drops an entry
+//!   that it has acknowledged, and node 1, which has the only other copy, fails.
+//! - **Each message names its era.** Otherwise the same protocol would read it two switches later.
+//! - **The completions of earlier writes are hidden from the new protocol.** Otherwise a leader counts its own copy of
+//!   an entry because an older write has completed.
+//! - **The tables contain the era.** Otherwise the receiver of a snapshot that ends at the StopSign never sees that
+//!   entry, and continues the old era.
+//! - **A node restarts in the era of its hard state or of its tables**, whichever is later, and repeats the write of
+//!   rule 2 if necessary. Otherwise old entries above an installed snapshot count as entries of the new protocol.
+//! - **A StopSign that names outdated members is void.** Suppose that only Multi-Paxos leader 1 accepts its StopSign at
+//!   index 95, and leader 2 changes the members at index 90. Leader 3 finds both entries, and without the rule Raft
+//!   starts before that change has taken effect.
+//! - **Leases end with the era.** A leader stops serving lease reads when it appends the StopSign, and a successor has
+//!   no lease until it has committed the StopSign. Otherwise a partitioned old leader serves old values while the
+//!   others write. Other reads are safe, because no quorum of the old era can confirm a read once the new era has a
+//!   leader.
+//! - **The write of rule 2 removes QuePaxa's registers above the StopSign**, and a restarted protocol sees no leader
+//!   entry of an earlier era. Otherwise QuePaxa follows a leader of its earlier era two switches later.
+//! - **A switch to a protocol that lacks the cluster's write quorum is rejected.** Otherwise the cluster silently
+//!   commits with other quorums.
+//! - **A request names its engine**, and commits only an empty entry if that engine already runs. A request for "the
+//!   next engine" would switch again when it is repeated.
 
 mod catch_up;
 mod era_log;
