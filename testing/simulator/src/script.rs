@@ -15,7 +15,7 @@
 //! ```
 //!
 //! Time passes, messages arrive and disks write only when a command says so. Output that is the same for all engines
-//! is shown once. All invariants are checked: a violation fails the script. `docs/tour.md` describes the language.
+//! is shown once. All invariants are checked: a violation fails the script. `docs/scripts.md` describes the language.
 
 mod command;
 mod file;

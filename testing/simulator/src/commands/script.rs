@@ -25,7 +25,7 @@ pub struct Args {
 // The arguments that do not depend on the program's engines.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Options {
-    /// The script, such as docs/tour/election; docs/tour.md describes the language
+    /// The script, such as docs/tour/election; docs/scripts.md describes the language
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Write a message diagram of each engine to this HTML file, instead of printing the transcript

@@ -16,7 +16,7 @@ use super::Command;
 pub enum ScriptFileError {
     #[error("cannot read the script {}: {source}; name a text file such as docs/tour/election", path.display())]
     Unreadable { path: PathBuf, source: io::Error },
-    #[error("the script {} has no command; docs/tour.md lists the commands", path.display())]
+    #[error("the script {} has no command; docs/scripts.md lists the commands", path.display())]
     Empty { path: PathBuf },
     #[error("{}:{line}: {problem}", path.display())]
     Line { path: PathBuf, line: usize, problem: String },
@@ -90,7 +90,7 @@ fn parse(line: usize, text: &str, comment: Vec<String>) -> Result<Step, String> 
     let (Ok(_), Some((words, is_silent))) = (outcome, parser.0) else {
         return Err(format!("cannot parse \"{text}\"; write a command and its arguments, such as \"crash 1 keep=1\""));
     };
-    let command = Command::try_from(&words).map_err(|error| format!("{error}; docs/tour.md lists the commands"))?;
+    let command = Command::try_from(&words).map_err(|error| format!("{error}; docs/scripts.md lists the commands"))?;
     Ok(Step { line, text: words.to_string(), comment, is_silent, command })
 }
 
