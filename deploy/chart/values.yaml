@@ -1,4 +1,4 @@
-# docs/operations.md has the commands. NAME stands for the name of the release.
+# docs/kubernetes.md has the commands. NAME stands for the name of the release.
 
 # The image that the Dockerfile builds. No registry has it, so push it to yours, or load it into your machines.
 image: quorate:latest

@@ -5,7 +5,7 @@ import shutil
 import processes
 from page import ROOT
 
-# The name that docs/operations.md uses, and the default of the chart and of compose.yaml.
+# The name that docs/kubernetes.md uses, and the default of the chart and of compose.yaml.
 NAMES = ("registry.example/quorate:0.2.0", "docker.io/library/quorate:latest")
 PAUSE = "registry.example/pause:latest"
 # The base of the Dockerfile, and the default image of `compare --kubernetes`.

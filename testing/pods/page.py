@@ -1,6 +1,6 @@
 """The commands of the documents.
 
-They are in blocks that are fenced with tildes, because another test runs the other blocks of docs/operations.md.
+They are in the blocks that are fenced with tildes; other blocks are not run.
 Within a block, each paragraph begins with a comment, which is its title.
 """
 
@@ -11,7 +11,7 @@ import processes
 from checks import expect
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGES = ("docs/operations.md", "deploy/README.md")
+PAGES = ("docs/kubernetes.md", "deploy/README.md")
 
 _text = "".join((ROOT / page).read_text() for page in PAGES)
 _blocks = re.findall(r"^~~~sh\n(.*?)\n~~~$", _text, re.MULTILINE | re.DOTALL)

@@ -41,7 +41,7 @@ class Release(Namespace):
         self.load = Load(self.request)
 
     def run(self, title):
-        """Runs a paragraph of docs/operations.md."""
+        """Runs a paragraph of docs/kubernetes.md."""
         return self.shell(page.commands(title))
 
     def install(self):

@@ -10,7 +10,7 @@
 //! | belongs to a cluster, and the record is missing or unreadable | resumes if a pod runs that cluster, or if all pods agree |
 //!
 //! In every other case the pod waits, and says why. Silence is never evidence: a pod that does not respond may have
-//! any volume. `docs/operations.md` states the assumptions, and `model.rs` checks the rules under them.
+//! any volume. `docs/kubernetes.md` states the assumptions, and `model.rs` checks the rules under them.
 
 use consensus_api::{ClusterId, NodeId};
 
@@ -80,7 +80,7 @@ pub(super) enum Obstacle {
     #[error(
         "this pod has no data, and no quorum of its cluster responds; start the other pods or scale the set back up, \
          or, if a majority has lost its volumes, recover a pod that has data or restore a backup, as \
-         docs/operations.md describes"
+         docs/kubernetes.md describes"
     )]
     NoQuorum,
     #[error(

@@ -301,7 +301,7 @@ impl Set {
             })
     }
 
-    /// Returns whether the volumes are as `docs/operations.md` assumes.
+    /// Returns whether the volumes are as `docs/kubernetes.md` assumes.
     fn meets_assumptions(&self) -> bool {
         let holds = |ordinal: usize, cluster| match self.state_of(ordinal) {
             PodState::Holds(held) | PodState::Runs(Members { cluster: held, .. }) => held == cluster,
