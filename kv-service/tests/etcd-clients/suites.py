@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the test suites of two client libraries, and compares their failures with the list in docs/etcd.md.
+"""Runs the test suites of two client libraries, and compares their failures with the list in README.md.
 
 Usage: suites.py [raft|paxos|quepaxa|etcd]...
 
@@ -23,6 +23,7 @@ from common import wait_for
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
 TARGET = ROOT / "target/etcd-suites"
+FAILURES = HERE / "README.md"
 AETCD = "aetcd==1.0.0"
 # Both suites have this port in their source.
 PORT = 2379
@@ -138,7 +139,7 @@ def run_aetcd(source, server):
 
 def expected_failures(suite):
     """Reads the table whose rows begin with the suite and the test."""
-    return set(re.findall(rf"^\| {suite} \| `(\S+)` \| \S", (ROOT / "docs/etcd.md").read_text(), re.MULTILINE))
+    return set(re.findall(rf"^\| {suite} \| `(\S+)` \| \S", FAILURES.read_text(), re.MULTILINE))
 
 
 def check(server, suite, outcomes):
@@ -146,9 +147,9 @@ def check(server, suite, outcomes):
     expected = set() if server == "etcd" else expected_failures(suite)
     failed = {test: output for test, output in outcomes if output is not None}
     for test in sorted(failed.keys() - expected):
-        print(f"{server}: {suite}'s {test} has failed; fix that, or list it in docs/etcd.md:\n{failed[test]}")
+        print(f"{server}: {suite}'s {test} has failed; fix that, or list it in {FAILURES}:\n{failed[test]}")
     for test in sorted(expected - failed.keys()):
-        print(f"{server}: {suite}'s {test} has not failed; remove it from docs/etcd.md")
+        print(f"{server}: {suite}'s {test} has not failed; remove it from {FAILURES}")
     print(f"{server}: {len(outcomes) - len(failed)} of {len(outcomes)} tests of {suite} pass", flush=True)
     return bool(outcomes) and failed.keys() == expected
 

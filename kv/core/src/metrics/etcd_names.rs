@@ -1,4 +1,14 @@
 //! Encodes the main metrics under etcd's names, so that its usual alert rules and dashboards have series.
+//!
+//! The series differ from etcd's in these ways:
+//!
+//! - Leader changes are the term or the round, so failed elections count too.
+//! - A proposal is an entry, which can hold many writes. Failed writes of every API count.
+//! - The backend's commit duration is the time to apply a batch, and all histograms have other buckets.
+//! - Without `--quota-mb`, the quota is the size of the disk.
+//! - The gRPC series cover Range, Put, DeleteRange and Txn, which count when they end. The two counters also cover the
+//!   streams Watch and LeaseKeepAlive. Every rejected call has the code `InvalidArgument`.
+//! - The bytes of clients include TLS, and the bytes of peers have no label for the peer.
 
 use std::collections::BTreeMap;
 use std::fmt;
