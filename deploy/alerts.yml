@@ -1,4 +1,5 @@
-# Alert rules for Prometheus; docs/metrics.md explains the metrics. Use one job per cluster, whose name begins with "quorate".
+# Alert rules for Prometheus. docs/metrics.md has the setup, and docs/reference/metrics.md explains each metric.
+# Use one job per cluster, whose name begins with "quorate".
 groups:
   - name: quorate
     rules:
@@ -7,8 +8,8 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
-          description: Read the end of its log. Start it, or replace it if its disk is lost.
+          summary: "{{ $labels.instance }} does not respond"
+          description: Read the end of its log. Start it, or replace it if its disk is lost; see docs/operations.md.
 
       - alert: QuorateNoLeader
         expr: quorate_has_leader == 0
@@ -110,7 +111,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} keeps reaching its limit {{ $labels.limit }}"
-          description: The line "limit reached" in its log has the remedy; see also docs/failures.md.
+          description: The line "limit reached" in its log has the remedy; see also docs/reference/limits.md.
 
       - alert: QuorateNoSpace
         expr: quorate_no_space == 1
