@@ -112,6 +112,18 @@ fn what_a_simulation_cannot_run_is_refused_with_the_remedy() {
 }
 
 #[test]
+fn the_tutorial_finds_that_quepaxa_and_a_tuned_raft_pause_less_after_a_dead_host() {
+    let tutorial = include_str!("../../../../docs/tutorials/compare.md");
+    let plan = tutorial.split("```toml\n").nth(1).unwrap().split("```").next().unwrap();
+    let workspace = Workspace::new(plan);
+    assert!(said(workspace.simulate(1).output().unwrap(), true).contains("4 points, 0 failed"));
+    for (subject, is_short) in [("raft", false), ("paxos", false), ("quepaxa", true), ("tuned raft", true)] {
+        let pause_us = figure(&workspace.experiment(), (subject, "default"), "pause_us");
+        assert_eq!(pause_us < 250e3, is_short, "{subject}: {pause_us} µs");
+    }
+}
+
+#[test]
 fn the_guide_finds_the_round_trips_of_each_region() {
     let workspace = Workspace::new(plan_of_guide("# regions.toml"));
     said(workspace.simulate(1).output().unwrap(), true);
