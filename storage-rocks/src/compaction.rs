@@ -1,6 +1,6 @@
-//! Compaction of the tables: garbage collection in the value files, and compaction on a disk with little free space.
+//! Compaction of the tables: garbage collection in the blob files, and compaction on a disk with little free space.
 //!
-//! A value file is deleted when its last value is. Only if the deleted values exceed a budget are the oldest files
+//! A blob file is deleted when its last value is. Only if the deleted values exceed a budget are the oldest files
 //! rewritten, which have had the most time to become empty.
 //!
 //! A compaction writes its output before it deletes its input, and a write to a full disk is fatal. So background
@@ -13,24 +13,24 @@ use crate::error::StorageError;
 use crate::file_sizes::{Background, COMPACTION_BYTES_MAX, FileSizes};
 use crate::generations::Generation;
 
-/// To reclaim space, value files are rewritten while more than one in this many bytes belongs to a deleted value.
+/// To reclaim space, blob files are rewritten while more than one in this many bytes belongs to a deleted value.
 const BYTES_PER_DELETED_BYTE: u64 = 16;
-/// The budget for the deleted values in a table's value files is half the size of the other values, plus this size.
+/// The budget for the deleted values in a table's blob files is half the size of the other values, plus this size.
 const DELETED_BYTES_BASE: u64 = 64 << 20;
-/// One step of the garbage collection rewrites one in this many value files.
+/// One step of the garbage collection rewrites one in this many blob files.
 const FILES_PER_COLLECTED_FILE: u64 = 4;
-/// The maximum number of value files in one step. The table is not compacted otherwise meanwhile, and a shutdown waits.
+/// The maximum number of blob files in one step. The table is not compacted otherwise meanwhile, and a shutdown waits.
 const COLLECTED_FILES_MAX: u64 = 32;
-/// Each flush adds a value file, however small. Beyond this many files, plus one for each [`BYTES_PER_FILE_MIN`], all files
+/// Each flush adds a blob file, however small. Beyond this many files, plus one for each [`BYTES_PER_FILE_MIN`], all files
 /// of a table are merged. So a merge writes at most that many bytes for each file that it removes.
 const FILES_BASE: u64 = 16;
 const BYTES_PER_FILE_MIN: u64 = 1 << 20;
 const UNBOUNDED: Option<&[u8]> = None;
 
 impl Generation {
-    /// Sets whether the sorted files are compacted automatically. Does nothing during a manual compaction.
+    /// Sets whether the SST files are compacted automatically. Does nothing during a manual compaction.
     ///
-    /// It also ends RocksDB's own garbage collection, which rewrites the oldest value files whenever a compaction passes
+    /// It also ends RocksDB's own garbage collection, which rewrites the oldest blob files whenever a compaction passes
     /// their keys, even if they contain nothing to drop. [`Generation::collect_garbage`] replaces it.
     pub(crate) fn set_background(&self, allowed: Background) -> Result<(), StorageError> {
         let Some(mut current) = self.background.try_lock() else { return Ok(()) };
@@ -42,19 +42,19 @@ impl Generation {
         Ok(())
     }
 
-    /// Returns the size of a table's value files, and of the deleted values in them.
+    /// Returns the size of a table's blob files, and of the deleted values in them.
     fn value_bytes(&self, family: &ColumnFamily) -> Result<(u64, u64), StorageError> {
         let deleted_bytes = self.property(family, "rocksdb.live-blob-file-garbage-size")?;
         Ok((self.property(family, "rocksdb.live-blob-file-size")?, deleted_bytes))
     }
 
-    /// Returns how many value files of a table can be rewritten within `free_bytes`.
+    /// Returns how many blob files of a table can be rewritten within `free_bytes`.
     fn fitting_files(&self, family: &ColumnFamily, free_bytes: u64) -> Result<u64, StorageError> {
         let sorted_bytes = self.property(family, "rocksdb.live-sst-files-size")?;
         Ok(free_bytes.saturating_sub(sorted_bytes) / FileSizes::of(self.path()).largest_value_file_bytes.max(1))
     }
 
-    /// Rewrites the oldest value files of each table whose deleted values exceed their budget, as far as they fit into
+    /// Rewrites the oldest blob files of each table whose deleted values exceed their budget, as far as they fit into
     /// `free_bytes`. Returns whether it has rewritten any.
     pub(crate) fn collect_garbage(&self, free_bytes: u64) -> Result<bool, StorageError> {
         // On a small disk, the garbage alone must not use up the free space.
@@ -78,7 +78,7 @@ impl Generation {
         Ok(has_rewritten)
     }
 
-    /// Removes deleted records from each table whose compaction fits into `free_bytes`, along with the value files that
+    /// Removes deleted records from each table whose compaction fits into `free_bytes`, along with the blob files that
     /// contain only deleted values. `live_bytes` is an upper bound on the live records of any table.
     pub(crate) fn compact(&self, free_bytes: u64, live_bytes: u64) -> Result<(), StorageError> {
         for family in self.families() {
@@ -90,7 +90,7 @@ impl Generation {
         Ok(())
     }
 
-    /// Rewrites as many of the oldest value files as fit into `free_bytes`, dropping their deleted values. Returns
+    /// Rewrites as many of the oldest blob files as fit into `free_bytes`, dropping their deleted values. Returns
     /// false if no file fits, or if too little is deleted.
     pub(crate) fn rewrite_values(&self, free_bytes: u64) -> Result<bool, StorageError> {
         for family in self.families() {
@@ -104,7 +104,7 @@ impl Generation {
         Ok(false)
     }
 
-    /// Rewrites every value file of the tables that have deleted values once, in steps that fit into `free_bytes`.
+    /// Rewrites every blob file of the tables that have deleted values once, in steps that fit into `free_bytes`.
     /// Returns false if no file fits.
     pub(crate) fn rewrite_all_values(&self, free_bytes: u64) -> Result<bool, StorageError> {
         for family in self.families() {

@@ -5,7 +5,7 @@ use std::path::Path;
 
 /// RocksDB limits the input of one compaction to about 25 files, which have 64 MiB here.
 pub(crate) const COMPACTION_BYTES_MAX: u64 = 2 << 30;
-/// The share of the oldest value files that a background compaction rewrites: RocksDB's default.
+/// The share of the oldest blob files that a background compaction rewrites: RocksDB's default.
 const AGE_CUTOFF: f64 = 0.25;
 
 /// The sizes of one database's data files.
@@ -38,7 +38,7 @@ impl FileSizes {
         self.sorted_bytes + self.value_bytes
     }
 
-    /// Returns the maximum number of bytes that one compaction writes if it does not rewrite value files.
+    /// Returns the maximum number of bytes that one compaction writes if it does not rewrite blob files.
     pub(crate) fn compaction_bytes(self) -> u64 {
         self.sorted_bytes.min(COMPACTION_BYTES_MAX)
     }

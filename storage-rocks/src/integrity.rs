@@ -1,6 +1,6 @@
 //! Checks that a RocksDB database is complete and readable.
 //!
-//! When RocksDB opens a database, it checks only some sorted files, and no value file. [`check_files`] compares all
+//! When RocksDB opens a database, it checks only some SST files, and no blob file. [`check_files`] compares all
 //! files with the lengths in the manifest, and reads none. A [`Cursor`] reads every record, so that RocksDB verifies
 //! the checksums of its block and of its value.
 
@@ -15,7 +15,7 @@ use crate::generations::Generation;
 
 /// A step ends once it has read this many bytes.
 pub(crate) const STEP_BYTES: u64 = 1 << 20;
-/// The size of the header and the footer of a value file, as defined in RocksDB's `db/blob/blob_log_format.h`.
+/// The size of the header and the footer of a blob file, as defined in RocksDB's `db/blob/blob_log_format.h`.
 const VALUE_FILE_FRAME_BYTES: u64 = 30 + 32;
 
 /// A file that the database uses, with its length according to the manifest.
@@ -26,7 +26,7 @@ struct LiveFile {
 }
 
 impl LiveFile {
-    /// Parses a line of the property `rocksdb.sstables`, which is the only list of value files in RocksDB's C API.
+    /// Parses a line of the property `rocksdb.sstables`, which is the only list of blob files in RocksDB's C API.
     fn parse(line: &str) -> Option<LiveFile> {
         if let Some(rest) = line.strip_prefix("blob_file_number: ") {
             let first_number = |text: &str| -> Option<u64> { text.split(' ').next()?.parse().ok() };

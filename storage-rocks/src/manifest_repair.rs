@@ -19,7 +19,7 @@
 //! would not. Both records are synced before the new manifest is used, so they cannot be torn. The manifest's length at
 //! that point is therefore [recorded](record_length), and the manifest is never truncated below it.
 //! Compactions begin only afterwards, because their records can be torn. The first open appends a record that can be
-//! torn too, but that database has no sorted files yet, so it needs no recorded length.
+//! torn too, but that database has no SST files yet, so it needs no recorded length.
 //!
 //! Damage before intact records is not left to RocksDB either: it mistakes a header of zeros for padding and skips the
 //! rest of the block without an error.
@@ -68,7 +68,7 @@ struct TornManifest {
 
 /// Truncates a torn last record of the manifest in `directory`. The database must be closed. If `record` names a note,
 /// keeps at least the length in that note; if the note is missing or damaged, truncates nothing unless the database has
-/// no sorted files.
+/// no SST files.
 ///
 /// # Errors
 /// Returns [`StorageError::DamagedManifest`] if an intact record follows the damaged record, or if the damage begins

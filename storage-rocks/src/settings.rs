@@ -28,10 +28,10 @@ const LOG_BUFFERS_MAX: i32 = 3;
 /// start copies the current file.
 const LOG_WAL_BYTES_MAX: u64 = 8 << 20;
 const FILE_BYTES: u64 = 64 << 20;
-/// Values of at least this size are stored in separate value files, which compaction does not rewrite. Without them,
+/// Values of at least this size are stored in separate blob files, which compaction does not rewrite. Without them,
 /// compaction wrote three times as much as was put, in a workload that put 16 KiB values and deleted old values.
 const SEPARATE_VALUE_BYTES_MIN: u64 = 1 << 10;
-/// The size of a value file. One such file must fit into the reserve, so that it can be rewritten on a full disk.
+/// The size of a blob file. One such file must fit into the reserve, so that it can be rewritten on a full disk.
 const VALUE_FILE_BYTES: u64 = 32 << 20;
 
 /// The maximum number of open databases: the log, the tables, and the tables of a snapshot that is being installed.
@@ -120,7 +120,7 @@ pub(crate) fn tables_open(memory_bytes: usize) -> Options {
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     options.set_db_write_buffer_size(memory_bytes / 2);
-    // A start and a list read value files in order, which the kernel's read-ahead makes fast.
+    // A start and a list read blob files in order, which the kernel's read-ahead makes fast.
     options.set_advise_random_on_open(false);
     options
 }
@@ -130,7 +130,7 @@ pub(crate) fn table_families<N: AsRef<str>>(
     memory_bytes: usize,
     background: Background,
 ) -> Vec<ColumnFamilyDescriptor> {
-    // Value files have no cache here: the kernel caches them, and a list would only pay for filling a cache.
+    // Blob files have no cache here: the kernel caches them, and a list would only pay for filling a cache.
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_cache(&Cache::new_lru_cache(memory_bytes / 4));
     blocks.set_bloom_filter(10.0, false);

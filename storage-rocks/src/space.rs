@@ -27,7 +27,7 @@ pub struct DiskSpace {
 impl RocksStore {
     /// Measures the disk, and limits background compaction to what fits. Call it about once per second.
     ///
-    /// The first call ends RocksDB's own garbage collection in the value files. So a caller must also call
+    /// The first call ends RocksDB's own garbage collection in the blob files. So a caller must also call
     /// [`RocksStore::collect_garbage`].
     ///
     /// # Errors
@@ -69,9 +69,10 @@ impl RocksStore {
         self.maintained(self.reserve.lock().release())
     }
 
-    /// Rewrites the oldest quarter of a table's value files if its deleted values exceed their budget: half the size of
+    /// Rewrites the oldest quarter of a table's blob files if its deleted values exceed their budget: half the size of
     /// its other values, plus 64 MiB or a quarter of `free_bytes` if that is less. Rewrites at most 32 files, and only as
-    /// many as fit into `free_bytes`. Also merges a table's value files if they are many and small. Returns whether it has rewritten any file, in which case another call may free more.
+    /// many as fit into `free_bytes`. Also merges a table's blob files if they are many and small. Returns
+    /// whether it has rewritten any file, in which case another call may free more.
     ///
     /// # Errors
     /// Fails if RocksDB reports an error.

@@ -38,7 +38,7 @@ pub fn length_and_padding(path: &Path) -> (u64, u64) {
     ((bytes.len() - padding) as u64, padding as u64)
 }
 
-/// Returns a value that is large enough for a value file.
+/// Returns a value that is large enough for a blob file.
 fn value(key: usize) -> String {
     (0..1000).map(|part| format!("{:04}", (part * (key + 7)) % 9973)).collect()
 }

@@ -39,7 +39,7 @@ async fn stopped_cluster(engine: &'static str, count: u64, value_bytes: usize) -
     (cluster, keys)
 }
 
-/// Flips a bit of the largest value file, at this many quarters before its end.
+/// Flips a bit of the largest blob file, at this many quarters before its end.
 fn damage_values(cluster: &Cluster, id: u64, quarters: u64) {
     let file = file_of(cluster, id, "tables", ".blob");
     flip_bit(&file, fs::metadata(&file).unwrap().len() / 4 * quarters);
@@ -119,7 +119,7 @@ async fn a_snapshot_replaces_missing_files_of_the_tables() {
 
 async fn damage_to_applied_entries_costs_no_later_entry(engine: &'static str) {
     let (mut cluster, mut keys) = stopped_cluster(engine, 1, 900).await;
-    // A start moves the entries to a sorted file, and the flush at the stop applies them to the tables' files.
+    // A start moves the entries to an SST file, and the flush at the stop applies them to the tables' files.
     for name in ["a", "b"] {
         cluster.run(1);
         for key in (0..KEYS).map(|key| format!("{name}{key}")) {

@@ -1,4 +1,4 @@
-//! The garbage collection in the value files.
+//! The garbage collection in the blob files.
 
 use consensus_api::{Store, Table, TableBatch, TableRead, Tables};
 use storage_rocks::RocksStore;
@@ -15,7 +15,7 @@ pub(crate) fn noise() -> Vec<u8> {
     std::iter::successors(Some(1), next).take(MIB as usize).map(|state| state.to_be_bytes()[0]).collect()
 }
 
-/// Deletes values, and compacts the sorted files, as the background compaction does in time.
+/// Deletes values, and compacts the SST files, as the background compaction does in time.
 fn delete(store: &RocksStore, is_deleted: impl Fn(&u64) -> bool) {
     let mut batch = TableBatch::default();
     (0..VALUES).filter(is_deleted).for_each(|key| batch.delete(DATA, key.to_be_bytes().to_vec()));

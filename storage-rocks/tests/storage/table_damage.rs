@@ -26,7 +26,7 @@ pub(crate) fn corrupt(path: &Path) {
     invert(path, at, at + 1);
 }
 
-/// Writes and flushes these batches. Each has a value that is large enough for a value file.
+/// Writes and flushes these batches. Each has a value that is large enough for a blob file.
 pub(crate) fn write_values(store: &RocksStore, numbers: impl IntoIterator<Item = u64>) {
     for number in numbers {
         let (mut batch, mut random) = (numbered(number), SeededRandom::new(number));

@@ -19,7 +19,7 @@ fn files_in(directory: &Path, extension: &str) -> Vec<PathBuf> {
     paths.filter(|path| path.extension().is_some_and(|found| found == extension)).collect()
 }
 
-/// Overwrites the middle of each value file. The snapshots share these files.
+/// Overwrites the middle of each blob file. The snapshots share these files.
 fn damage_values(directory: &Path) {
     let files = files_in(&directory.join("tables"), "blob");
     assert!(!files.is_empty());
@@ -31,7 +31,7 @@ fn damage_values(directory: &Path) {
     }
 }
 
-/// Adds words until the saved state is in a value file, which a start reads only when it restores the state.
+/// Adds words until the saved state is in a blob file, which a start reads only when it restores the state.
 async fn add_many(node: &Node<Words>) -> String {
     let text: Vec<_> = (0..1000_u64).map(|number| number.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_string()).collect();
     add(node, &text.concat()).await;
