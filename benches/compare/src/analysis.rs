@@ -51,6 +51,8 @@ pub(crate) enum Finding {
 pub(crate) enum Cause {
     /// The difference comes and goes with these settings.
     Settings(BTreeSet<String>),
+    /// The difference goes when the baseline's engine gets these settings.
+    BaselineSettings(BTreeSet<String>),
     /// The difference stays when these settings change.
     Protocol(BTreeSet<String>),
     /// The same, for engines that differ in more than their protocol.
@@ -219,7 +221,8 @@ impl Experiment {
                 continue;
             }
             if replaced.is_some_and(|it| it != ordering) && order(variant, original).is_some_and(Ordering::is_ne) {
-                return Some(Cause::Settings(settings));
+                let cause = if variant.engine == subject.engine { Cause::Settings } else { Cause::BaselineSettings };
+                return Some(cause(settings));
             }
             is_persistent &= replaced == Some(ordering);
             varied.extend(settings);

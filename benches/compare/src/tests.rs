@@ -152,6 +152,9 @@ fn a_cause_is_named_only_if_a_variant_shows_it() {
     assert_says(&results("subjects = ['raft', 'paxos']", 3, second_is_slow), &["(worse; cause not isolated)"]);
     let variants = "subjects = ['raft', { name = 'b', engine = 'raft', flags = ['--no-sync'] }]";
     assert_says(&results(variants, 3, second_is_slow), &["(worse; caused by --no-sync)"]);
+    let tuned = "subjects = ['raft', 'paxos', { name = 'b', engine = 'raft', flags = ['--no-sync'] }]";
+    let raft_is_slow = |_, _, subject| Figures::from([(ThroughputPerS, [1.0, 2.0, 2.0, 1.0][subject])]);
+    assert_says(&results(tuned, 3, raft_is_slow), &["better; it goes if the baseline changes --no-sync"]);
 }
 
 #[test]

@@ -55,6 +55,7 @@ pub(super) fn cause(cause: &Cause) -> String {
     let names = |settings: &BTreeSet<String>| list(settings.iter().cloned().collect());
     match cause {
         Cause::Settings(settings) => format!("caused by {}", names(settings)),
+        Cause::BaselineSettings(settings) => format!("it goes if the baseline changes {}", names(settings)),
         Cause::Protocol(varied) => format!("caused by the protocol: it stays with and without {}", names(varied)),
         Cause::Implementation(varied) => {
             format!("caused by the implementation: it stays with and without {}", names(varied))
