@@ -148,6 +148,7 @@ impl BenchArgs {
     pub(super) fn check(&self) -> Result<(), CliError> {
         let (is_native, is_etcd) = (self.protocol() == TargetApi::Native, self.protocol() == TargetApi::Etcd);
         let has_credentials = is_etcd && self.connection.credentials.read()?.is_some();
+        let has_https = self.connection.endpoints.iter().any(|endpoint| endpoint.starts_with("https://"));
         let contradictions = [
             (
                 (self.history.is_some() || self.check) && self.consistency() == Consistency::Stale,
@@ -161,6 +162,10 @@ impl BenchArgs {
             (
                 is_etcd && self.consistency() == Consistency::Lease,
                 "etcd's API has no reads under a lease; leave out --consistency, and start the nodes with --reads lease",
+            ),
+            (
+                is_etcd && has_https && self.connection.tls_files().is_none(),
+                "an https:// endpoint of etcd's API needs a certificate authority; add --tls-dir DIR, with ca.pem",
             ),
             (is_etcd && has_credentials, "--protocol etcd supports no users; leave out --user and --token"),
             (
@@ -327,6 +332,7 @@ mod tests {
             ("--in-flight-max 5", "--rate"),
             ("--duration 5 --count 5", "--count"),
             ("--count 0", "--count"),
+            ("--protocol etcd --endpoints https://a:1", "--tls-dir"),
             ("--distribution normal", "zipfian"),
             ("--value-bytes 9..3", "64..1024"),
             ("--workload g", "--workload"),
