@@ -1,4 +1,5 @@
-//! Runs the commands of the README in order, as a new user would. Only compilation is left out.
+//! Runs the commands of the README and of the operator's tutorial in order, as a new user would. Only compilation is
+//! left out.
 
 #![allow(clippy::unwrap_used)]
 
@@ -158,4 +159,66 @@ fn the_readmes_state_machine_is_the_example() {
     let readme = std::fs::read_to_string(root().join("README.md")).unwrap();
     let program = readme.split("```rust\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
     assert!(include_str!("../../embedding/src/main.rs").contains(program), "copy one from the other");
+}
+
+mod operators_tutorial {
+    use super::*;
+
+    /// Waits as a person would, until node 4 has caught up and the leader has noticed the loss of node 3.
+    const WAIT: &str = "until kv get greeting --endpoints 127.0.0.1:8004 && kv members | grep '^3 .*unreachable'; do \
+                        ((SECONDS < 60)) || exit 1; sleep 0.1; done";
+    /// The tutorial's last command, which is part of a sentence.
+    const CLEAN_UP: &str = "rm -r quorate-cluster/raft-3 first.snap";
+
+    /// A node that runs in a terminal of its own. Dropping it kills the node.
+    struct Node(Child);
+
+    impl Node {
+        fn start(command: &str, directory: &Path) -> Node {
+            let script = format!("exec {command}");
+            Node(Command::new("bash").args(["-c", &script]).current_dir(directory).spawn().unwrap())
+        }
+    }
+
+    impl Drop for Node {
+        fn drop(&mut self) {
+            let _ = self.0.kill();
+            let _ = self.0.wait();
+        }
+    }
+
+    #[test]
+    fn the_commands_replace_a_lost_node_and_print_what_the_page_shows() {
+        let tutorial = std::fs::read_to_string(root().join("docs/tutorials/operate.md")).unwrap();
+        let blocks = console_blocks(&tutorial);
+        let [start, write, lose, join, members, replace, read, fail_again] = &blocks[..] else {
+            panic!("test the new commands, too: {blocks:?}")
+        };
+        let directory = checkout();
+        // Each block gets a new shell, so the alias is defined again.
+        let alias = write[0];
+        let check = |commands: &[&str], shown: &[&str]| {
+            let printed = run(&[&[alias][..], commands].concat(), directory.path());
+            for &text in shown {
+                assert!(tutorial.contains(text), "the tutorial does not show {text:?}");
+                assert!(printed.contains(text), "{commands:?} did not print {text:?}: {printed}");
+            }
+        };
+
+        let cluster = start_cluster(start[0], directory.path());
+        check(&write[1..], &["version 1, revision 1\n", "first.snap: index "]);
+        check(&lose[..], &["node 3 is killed\n", "version 2, revision 2\n"]);
+
+        let node = Node::start(join[0], directory.path());
+        run(&[alias, WAIT], directory.path());
+        check(&members[..], &["127.0.0.1:7003  voter    unreachable\n", "127.0.0.1:7004  learner"]);
+        check(&replace[..], &["node 4 votes instead of node 3; version 3: voters 1 2 4\n"]);
+        check(&read[..], &["still here"]);
+        check(&fail_again[..], &["node 1 is killed\n", "version 3, revision 3\n", "node 1 is restarted\n"]);
+
+        drop(node);
+        drop(cluster);
+        assert!(tutorial.contains(CLEAN_UP));
+        run(&[CLEAN_UP], directory.path());
+    }
 }
