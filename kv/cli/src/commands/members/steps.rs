@@ -180,7 +180,18 @@ impl MemberCommand {
             MemberCommand::Remove { id } => member(*id).map_or_else(|| in_effect(now), remove),
             MemberCommand::Replace { old, new, address, store } => match (member(*new), member(*old)) {
                 (Some(new), None) if new.voter => in_effect(now),
-                (_, None) => return Err(no_member(*old)),
+                (Some(_), None) => {
+                    return Err(CliError::Failed(format!(
+                        "node {old} is not a member; if you have removed it, run 'members promote {new}'"
+                    )));
+                }
+                (None, None) => return Err(no_member(*old)),
+                (_, Some(found)) if !found.voter && !found.outgoing => {
+                    return Err(CliError::Failed(format!(
+                        "node {old} is a learner, so it has no vote to hand over; name the voter to remove first, and its \
+                         replacement second"
+                    )));
+                }
                 (Some(new), Some(old)) if new.voter => remove(old),
                 (Some(new), Some(old)) => promote(now, new, Some(old.id)),
                 (None, Some(_)) if address.is_some() => add_learner(*new, address.as_ref(), store.as_ref()),
@@ -327,6 +338,15 @@ mod tests {
         assert_eq!(add_fourth().next(&changing).unwrap(), Next::Wait(Waits::Change));
         (changing.members[3].voter, changing.members[3].outgoing) = (false, true);
         assert_eq!(MemberCommand::Remove { id: 4 }.next(&changing).unwrap(), Next::Wait(Waits::Change));
+    }
+
+    #[test]
+    fn a_replacement_refuses_swapped_ids_and_names_the_step_after_a_removal() {
+        for (old, new, expected) in [(4, 3, "name the voter to remove first"), (5, 4, "'members promote 4'")] {
+            let replace = MemberCommand::Replace { old, new, address: None, store: None };
+            let error = replace.next(&with(member(4, false, Some(9000)))).unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
+        }
     }
 
     #[test]
