@@ -41,7 +41,7 @@ pub enum TransportError {
         source: io::Error,
     },
     /// An operation on a certificate file or directory failed.
-    #[error("{action} {path}: {source}; create the certificate files with 'kv-service cert'")]
+    #[error("{action} {path}: {source}; {}", file_remedy(source))]
     File {
         /// What failed, such as "cannot read".
         action: &'static str,
@@ -118,4 +118,11 @@ pub enum TransportError {
         "no directory for development certificates; set HOME or XDG_STATE_HOME, or pass certificates with --tls-dir"
     )]
     NoStateDirectory,
+}
+
+fn file_remedy(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::PermissionDenied => "give this user access to it and to its directory",
+        _ => "create the certificate files with 'kv-service cert'",
+    }
 }

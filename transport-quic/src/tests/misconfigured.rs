@@ -95,6 +95,13 @@ fn the_error_names_a_missing_or_damaged_file() {
 }
 
 #[test]
+fn a_file_without_permission_is_not_reported_as_missing() {
+    let source = std::io::ErrorKind::PermissionDenied.into();
+    let denied = TransportError::File { action: "cannot read", path: "ca.pem".into(), source }.to_string();
+    assert!(denied.contains("give this user access"), "{denied}");
+}
+
+#[test]
 fn an_authority_can_be_loaded_and_is_never_replaced() {
     let dir = tempfile::tempdir().expect("a directory");
     Authority::generate("test", 1).expect("an authority").save(dir.path()).expect("saved");
