@@ -10,6 +10,7 @@ use crate::{KeySet, Scope};
 /// A role defines what a user may do with some keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub enum UserRole {
     /// Allows gets, scans, watches and comparisons.
     Read,
@@ -30,12 +31,16 @@ impl fmt::Display for UserRole {
     }
 }
 
-/// A role granted on some keys. In JSON, the field of the scope stands beside `role`.
+/// A role granted on some keys. A range that equals a prefix is shown as that prefix.
+///
+/// In JSON, the field of the scope stands beside `role`.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Grant {
     /// What the user may do with the keys.
     pub role: UserRole,
     /// The keys.
+    #[cfg_attr(feature = "schema", schemars(flatten))]
     pub scope: Scope,
 }
 

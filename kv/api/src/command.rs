@@ -144,8 +144,8 @@ pub enum Expect {
     ModRevision(u64),
 }
 
-/// A transaction, which runs `then` if all comparisons hold and `otherwise` if not. The operations run in order,
-/// atomically and at one revision.
+/// A transaction, which runs one list of operations if all comparisons hold, and another list if not. The operations
+/// run in order, atomically and at one revision.
 ///
 /// ```
 /// use kv_api::{Compare, Operation, Txn};
@@ -156,6 +156,7 @@ pub enum Expect {
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "TxnRequest"))]
 pub struct Txn {
     /// The comparisons that must all hold. An empty list always holds.
     #[serde(default)]
@@ -168,23 +169,29 @@ pub struct Txn {
     pub otherwise: Vec<Operation>,
 }
 
-/// Compares one property of a key with a constant: *property* `relation` *constant*.
+/// Compares one property of a key with a constant: *property* `relation` *constant*. A missing key has the version 0,
+/// the revisions 0, and no value.
 ///
 /// In JSON the target is one field beside the key: `"version": 3`, `"create_revision": 3`, `"mod_revision": 3` or
 /// `"value": "dg=="` (`null`: the key does not exist).
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(deny_unknown_fields))]
 pub struct Compare {
     /// The key to examine. It must not be empty.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Key"))]
     pub key: Data,
     /// The property to compare, and the constant.
+    #[cfg_attr(feature = "schema", schemars(flatten))]
     pub target: Target,
     /// The relation to test. It has no default, so that a misspelt field is an error.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Relation"))]
     pub relation: Relation,
 }
 
 /// A property of a key, and the constant to compare with. A missing key has version and revisions zero.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub enum Target {
     /// Compares the number of writes since the key was created.
     Version(u64),
@@ -192,49 +199,67 @@ pub enum Target {
     CreateRevision(u64),
     /// Compares the revision at which the key last changed.
     ModRevision(u64),
-    /// Compares the value bytewise. `None` is the value of a missing key, and sorts below all other values.
+    /// Compares the value bytewise. A missing key has the value `None`, which sorts below all other values.
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::Bytes>"))]
     Value(Option<Data>),
 }
 
 /// One step of a transaction. Later steps see the effects of earlier ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(
+    feature = "schema",
+    derive(schemars::JsonSchema),
+    schemars(tag = "op", rename_all = "snake_case", deny_unknown_fields)
+)]
 pub enum Operation {
     /// Reads a key.
     Get {
         /// The key to read. It must not be empty.
+        #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Key"))]
         key: Data,
     },
     /// Sets the value of a key, creating the key if necessary.
     Put {
         /// The key to write. It must not be empty.
+        #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Key"))]
         key: Data,
         /// The new value.
+        #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Bytes"))]
         value: Data,
     },
     /// Appends to a key's value, or creates the key.
     Append {
         /// The key to write. It must not be empty.
+        #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Key"))]
         key: Data,
         /// The bytes to append.
+        #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Bytes"))]
         suffix: Data,
     },
-    /// Sets the value of an ephemeral key; see [`Command::PutEphemeral`].
+    /// Sets the value of an ephemeral key, which needs a session.
+    ///
+    /// See [`Command::PutEphemeral`].
     PutEphemeral {
         /// The key to write. It must not be empty.
+        #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Key"))]
         key: Data,
         /// The new value.
+        #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Bytes"))]
         value: Data,
     },
     /// Deletes a key, if it exists.
     Delete {
         /// The key to delete. It must not be empty.
+        #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Key"))]
         key: Data,
     },
     /// Reads a range of keys in order.
     Scan {
         /// The inclusive lower bound. If it is empty, the scan starts at the first key.
+        #[cfg_attr(feature = "schema", schemars(default, with = "crate::schema::Bytes"))]
         start: Data,
         /// The exclusive upper bound, or `None` for no bound.
+        #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::Bytes>"))]
         end: Option<Data>,
         /// The maximum number of keys to return.
         limit: u32,

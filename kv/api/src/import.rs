@@ -22,6 +22,7 @@ const QUOTED_BYTES_MAX: usize = 128;
 /// A step of an import, and the body of `POST /v1/import`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ImportRequest {
     /// A random number that all steps of one import share.
     pub id: u64,
@@ -29,16 +30,26 @@ pub struct ImportRequest {
     pub step: ImportStep,
 }
 
-/// What an [`ImportRequest`] does.
+/// What a request of an import does.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(
+    feature = "schema",
+    derive(schemars::JsonSchema),
+    schemars(tag = "action", rename_all = "snake_case", deny_unknown_fields)
+)]
 pub enum ImportStep {
     /// Begins the import, and discards any other unfinished import. The cluster must have no keys and no leases.
+    // serde ignores unknown fields beside a variant without fields.
+    #[cfg_attr(feature = "schema", schemars(extend("additionalProperties" = true)))]
     Begin,
     /// Adds keys, which stay invisible.
     Add {
         /// The number of keys that the earlier steps have added.
         offset: u64,
-        /// The items, whose keys ascend across all steps. An owner must be a [lease](LeaseId::as_owner).
+        /// The items, whose keys ascend across all steps. A `session` must stand for a lease.
+        ///
+        /// See [`LeaseId::as_owner`].
+        #[cfg_attr(feature = "schema", schemars(length(min = 1, max = IMPORT_ITEMS_MAX)))]
         items: Vec<ScanItem>,
     },
     /// Makes all added keys visible, and grants the leases.
@@ -51,12 +62,14 @@ pub enum ImportStep {
         leases: Vec<ImportedLease>,
     },
     /// Discards the added keys, unless the import is finished.
+    #[cfg_attr(feature = "schema", schemars(extend("additionalProperties" = true)))]
     Cancel,
 }
 
 /// A lease as the source of an import has it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ImportedLease {
     /// The id of the lease, which is not zero.
     pub id: i64,
@@ -68,6 +81,7 @@ pub struct ImportedLease {
 
 /// The state of an import after a step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ImportReply {
     /// The number of keys that were added.
     pub keys: u64,

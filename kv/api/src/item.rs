@@ -7,8 +7,10 @@ use crate::{ITEM_OVERHEAD_BYTES, SessionId};
 
 /// The value of a key, with its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Item {
     /// The stored bytes.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Base64"))]
     pub value: Data,
     /// The number of writes since the key was created, starting at 1.
     pub version: u64,
@@ -16,16 +18,22 @@ pub struct Item {
     pub create_revision: u64,
     /// The revision of the last change.
     pub mod_revision: u64,
-    /// The session that owns an ephemeral key, which is deleted when the session ends. `None` for a permanent key.
+    /// The session that owns an ephemeral key, which is deleted when the session ends. A permanent key has no session.
+    #[cfg_attr(feature = "schema", schemars(with = "SessionId", default, skip_serializing_if = "Option::is_none"))]
     pub session: Option<SessionId>,
 }
 
-/// A key and its item, which form a single object in JSON.
+/// A key with its value and its metadata.
+///
+/// The key and its item form a single object in JSON.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ScanItem {
     /// The key under which the item is stored.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Base64"))]
     pub key: Data,
     /// The key's value and metadata.
+    #[cfg_attr(feature = "schema", schemars(flatten))]
     pub item: Item,
 }
 
@@ -38,10 +46,13 @@ impl ScanItem {
 
 /// One page of a scan.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "ScanReply"))]
 pub struct ScanPage {
     /// The items, in key order.
     pub items: Vec<ScanItem>,
-    /// Whether the range has more items. To continue, pass the last key to [`crate::KeyRange::after`].
+    /// Whether the range has more items.
+    ///
+    /// To continue, pass the last key to [`crate::KeyRange::after`].
     pub more: bool,
     /// The store's revision at the time of the read.
     pub revision: u64,

@@ -2,7 +2,7 @@
 //!
 //! JSON names an operation in a field, merges objects and omits absent values. The binary codec can read none of these
 //! forms. So each type here has two forms, and the serializer's `is_human_readable` selects the form. The compiler
-//! checks that the lists of fields match the types.
+//! checks that the lists of fields match the types. The `schemars` attributes of each type repeat its JSON attributes.
 
 use consensus_api::Data;
 use serde::de::Error;

@@ -34,6 +34,8 @@ mod range;
 mod relation;
 mod reply;
 mod request;
+#[cfg(feature = "schema")]
+pub mod schema;
 mod scope;
 mod session;
 mod watch_position;

@@ -8,7 +8,9 @@ mod auth;
 mod ballot_word;
 mod certificate;
 mod engine;
+mod health;
 mod members;
+mod overview;
 mod quorum;
 mod status;
 
@@ -21,11 +23,16 @@ pub use auth::{AuthChangeReply, AuthReply, AuthRequest, UserReply, UsersReply};
 pub use ballot_word::BallotWord;
 pub use certificate::DaysLeft;
 pub use engine::{EngineReply, MemberReadiness, SwitchReply, SwitchRequest, not_ready};
+pub use health::ReadyReply;
 pub use members::{FounderReply, MemberAddedReply, MemberReply, MemberRequest, MembersReply, check_address};
+pub use overview::{
+    Durations, LogOverview, MemberLog, MemberOverview, NodeEvent, Overview, RangeOverview, Recent, Sample,
+};
 pub use quorum::{missing_quorum, quorums_of};
 pub use status::{
-    BallotReply, CompactReply, DefragmentReply, DigestReply, EngineOptionReply, LocalReadsReply, OptionValueReply,
-    PlacementReply, QuorumReply, QuorumsReply, RoleReply, SnapshotReply, StatusReply, TransferReply, VerifyReply,
+    BallotReply, CampaignReply, CompactReply, DefragmentReply, DigestReply, EngineOptionReply, LocalReadsReply,
+    OptionValueReply, PlacementReply, QuorumReply, QuorumsReply, RoleReply, SnapshotReply, StatusReply, TransferReply,
+    VerifyReply,
 };
 
 /// The response header that holds the key's version.
@@ -124,26 +131,31 @@ impl Consistency {
 /// The body of `POST /v1/sessions` and `POST /v1/sessions/{id}/keep-alive`. The body and its field are optional.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SessionRequest {
-    /// How long the session lives without a request from its client, in milliseconds. A keep-alive that omits this
-    /// field keeps the current TTL.
+    /// How long the session lives without a request from its client, in milliseconds. It is clamped to between 1 s and
+    /// 24 h, and is 60,000 by default. A keep-alive that omits this field keeps the current TTL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(range(min = 1)))]
     pub ttl_ms: Option<u64>,
 }
 
 /// The response to a request that opens a session or keeps it alive.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SessionReply {
     /// The id of the opened or renewed session.
     pub session: SessionId,
     /// The session's TTL in milliseconds: the requested value, clamped to the allowed range.
     pub ttl_ms: u64,
     /// An unused request number for the next write, so that another process can continue the session.
+    #[cfg_attr(feature = "schema", schemars(range(min = 1)))]
     pub next_request: u64,
 }
 
 /// The response to `DELETE /v1/sessions/{id}`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SessionEndReply {
     /// Whether the session was open.
     pub ended: bool,
@@ -175,37 +187,61 @@ pub enum WatchEvent {
     },
 }
 
-/// An [`Item`] with its key. Its `mod_revision` is `revision`.
+/// The data of the event `put`: a key was written.
 #[derive(Serialize, Deserialize)]
-struct PutData {
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "PutEvent"))]
+pub(crate) struct PutData {
+    /// The revision of the change, and so the key's `mod_revision`.
     revision: u64,
+    /// The key that was written.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Base64"))]
     key: Data,
+    /// The new value.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Base64"))]
     value: Data,
+    /// The number of writes since the key was created.
     version: u64,
+    /// The revision at which the key was created.
     create_revision: u64,
+    /// The session that owns the key, if the key is ephemeral.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     session: Option<SessionId>,
 }
 
+/// The data of the event `delete`: a key was deleted.
 #[derive(Serialize, Deserialize)]
-struct DeleteData {
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "DeleteEvent"))]
+pub(crate) struct DeleteData {
+    /// The revision of the change.
     revision: u64,
+    /// The key that was deleted.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Base64"))]
     key: Data,
 }
 
+/// The data of the event `progress`.
 #[derive(Serialize, Deserialize)]
-struct ProgressData {
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "ProgressEvent"))]
+pub(crate) struct ProgressData {
+    /// All changes up to and including this revision have been sent.
     revision: u64,
 }
 
+/// The data of the event `compacted`: the watch fell behind, and some changes are no longer available.
 #[derive(Serialize, Deserialize)]
-struct CompactedData {
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "CompactedEvent"))]
+pub(crate) struct CompactedData {
+    /// The first revision from which the node still has all changes.
     first_revision: u64,
 }
 
+/// The data of the event `ended`: the node ends the watch. Resume at another node.
 #[derive(Serialize, Deserialize)]
-struct EndedData {
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "EndedEvent"))]
+pub(crate) struct EndedData {
+    /// Why the watch ended.
     error: ErrorCode,
+    /// The reason in human-readable form.
     message: String,
 }
 
@@ -271,6 +307,7 @@ impl WatchEvent {
 /// The reason why a request failed. JSON uses the name in snake case, such as `version_mismatch`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub enum ErrorCode {
     /// 307: another node leads; see `Location`. Only sent for `redirect=1`.
     NotLeader,
@@ -334,6 +371,7 @@ pub enum ErrorCode {
     AuthConflict,
     /// A code that this build does not know.
     #[serde(other)]
+    #[cfg_attr(feature = "schema", schemars(skip))]
     Other,
 }
 
@@ -418,6 +456,7 @@ impl ErrorCode {
 
 /// The body of every error response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Error"))]
 pub struct ErrorReply {
     /// The machine-readable cause.
     pub error: ErrorCode,
@@ -426,7 +465,7 @@ pub struct ErrorReply {
     /// The id of the leader, if the node reports it.
     #[serde(default)]
     pub leader: Option<u64>,
-    /// The first revision that a watch can start from. It is set only with [`ErrorCode::Compacted`].
+    /// The first revision that a watch can start from. It is set only with the code `compacted`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_revision: Option<u64>,
 }

@@ -6,8 +6,9 @@ use crate::{Quantity, ScanItem, SessionId, mvcc};
 
 /// The result of a put or an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "PutReply"))]
 pub struct Written {
-    /// The key's version after the write.
+    /// The key's version after the write, from 1.
     pub version: u64,
     /// The revision of the change, and so the key's `mod_revision`.
     pub revision: u64,
@@ -15,6 +16,7 @@ pub struct Written {
 
 /// The result of a delete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "DeleteReply"))]
 pub struct Deleted {
     /// Whether the key existed.
     pub deleted: bool,
@@ -24,6 +26,7 @@ pub struct Deleted {
 
 /// The result of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TxnReply {
     /// Whether all comparisons held, so that the `then` branch ran.
     pub succeeded: bool,
@@ -173,8 +176,14 @@ pub enum SessionLimit {
 
 /// The result of one operation of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(
+    feature = "schema",
+    derive(schemars::JsonSchema),
+    schemars(tag = "op", rename_all = "snake_case", deny_unknown_fields)
+)]
 pub enum OperationResult {
     /// The result of a get.
+    #[cfg_attr(feature = "schema", schemars(rename = "get"))]
     Got {
         /// The item, or `None` if the key does not exist.
         item: Option<ScanItem>,
@@ -190,6 +199,7 @@ pub enum OperationResult {
         deleted: bool,
     },
     /// The result of a scan.
+    #[cfg_attr(feature = "schema", schemars(rename = "scan"))]
     Scanned {
         /// The items, in key order.
         items: Vec<ScanItem>,

@@ -13,6 +13,7 @@ use crate::KeyRange;
 /// The default is all keys. In JSON, a scope has one of the fields `prefix`, `key` and `range`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Form", into = "Form")]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(description = ""))]
 pub struct Scope {
     keys: KeyRange,
     is_single_key: bool,
@@ -21,10 +22,17 @@ pub struct Scope {
 /// A scope as it is encoded and shown.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "lowercase", deny_unknown_fields)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 enum Form {
+    /// All keys with this prefix.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::RoleKey"))]
     Prefix(Data),
+    /// A single key.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::RoleKey"))]
     Key(Data),
+    /// A range of keys.
     // A misspelt `end` must be an error, because the range would otherwise have no end.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::RoleRange"))]
     Range { start: Data, end: Option<Data> },
 }
 

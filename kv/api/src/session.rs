@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 /// reopened session, a late copy of an old request would be applied a second time. The lower half is random, so that a
 /// client cannot guess another client's session, and a client of another cluster finds no session here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(inline, with = "crate::schema::Id"))]
 pub struct SessionId(pub u128);
 
 /// The error for text that is not a valid [`SessionId`].
@@ -83,10 +84,12 @@ impl FromStr for SessionId {
 
 /// An open session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SessionInfo {
     /// The session's id.
     pub session: SessionId,
     /// The address of the client that opened the session, as the node saw it, without the port.
+    #[cfg_attr(feature = "schema", schemars(with = "String"))]
     pub client: IpAddr,
     /// The session expires after this many milliseconds without a request.
     pub ttl_ms: u64,
@@ -98,6 +101,7 @@ pub struct SessionInfo {
 
 /// One page of the open sessions, in the order in which they were opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SessionPage {
     /// The sessions on this page, oldest first.
     pub sessions: Vec<SessionInfo>,

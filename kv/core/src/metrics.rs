@@ -1,4 +1,4 @@
-//! Collects the node's Prometheus metrics and its recent history. `docs/metrics.md` explains each metric.
+//! Collects the node's Prometheus metrics and its recent history. `docs/reference/metrics.md` lists them.
 //!
 //! Counters start at zero when the process starts. They are not read atomically, so they may disagree by a few
 //! requests.
@@ -20,7 +20,6 @@ use transport_quic::{PeerStatus, TransportCounts};
 use crate::space::{Space, Usage};
 
 pub use etcd_names::{OpenStream, StreamCall};
-pub use history::Recent;
 pub use node_metrics::Format;
 pub use reading::{CountsSource, Metrics, Reading};
 pub use replica::{ReportedLog, SummaryRange};

@@ -11,10 +11,13 @@ use super::status::BallotReply;
 /// An engine's word for a ballot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub enum BallotWord {
     /// The word of Raft. A term is a round without a node.
     Term,
-    /// The word of Paxos, of QuePaxa and of the `Engine` trait. A ballot is a round and a node.
+    /// The word of Paxos and of QuePaxa. A ballot is a round and a node.
+    ///
+    /// The `Engine` trait uses this word too.
     Ballot,
 }
 

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// The response to `GET /v1/engine`. It reflects what the responding node knows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct EngineReply {
     /// The name of the current engine.
     pub engine: String,
@@ -13,10 +14,15 @@ pub struct EngineReply {
     pub first_engine: String,
     /// The first of `switch_targets`, or null if the cluster cannot switch.
     pub can_switch_to: Option<String>,
-    /// All engines that the cluster can switch to. Nodes of builds with only two engines leave the list out.
+    /// All engines that the cluster can switch to. With a fixed write quorum, the list lacks the engines that support
+    /// only majorities.
+    ///
+    /// Nodes of builds with only two engines leave the list out.
     #[serde(default)]
     pub switch_targets: Vec<String>,
-    /// The version of the protocol between nodes. It is zero if the node's protocol version is below 8.
+    /// The version of the protocol between nodes. A node joins only a cluster with its own version.
+    ///
+    /// It is zero if the node's protocol version is below 8.
     #[serde(default)]
     pub protocol_version: u8,
 }
@@ -24,8 +30,10 @@ pub struct EngineReply {
 /// The body of `POST /v1/engine`. Repeating a request changes nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SwitchRequest {
     /// The engine to switch to.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::BuiltInEngine"))]
     pub engine: String,
     /// Whether to only check that the members are ready, without switching.
     #[serde(default)]
@@ -37,6 +45,7 @@ pub struct SwitchRequest {
 
 /// The response to `POST /v1/engine`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SwitchReply {
     /// The engine that runs after the request.
     pub engine: String,
@@ -50,8 +59,10 @@ pub struct SwitchReply {
 
 /// A member's readiness for an engine switch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MemberReadiness {
     /// The member's node id.
+    #[cfg_attr(feature = "schema", schemars(range(min = 1)))]
     pub id: u64,
     /// Whether the leader is connected to the member. A connected member has all engines, because the handshake
     /// rejects builds without them.

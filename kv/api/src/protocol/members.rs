@@ -5,20 +5,23 @@ use serde::{Deserialize, Serialize};
 
 /// A member of the cluster, as the responding node sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Member"))]
 pub struct MemberReply {
     /// The member's node id.
     pub id: u64,
     /// The address for peers.
     pub address: String,
-    /// The HTTP address. It is omitted if the responding node is not connected to the member.
+    /// The HTTP address, after `https://` if the member requires HTTPS. It is omitted if the responding node is not
+    /// connected to the member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http: Option<String>,
     /// The id of the data directory, 32 hexadecimal digits.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Id"))]
     pub store: String,
     /// Whether the node votes. During a membership change, this says whether it will vote afterwards (Raft) or votes
     /// until the change completes (Multi-Paxos).
     pub voter: bool,
-    /// Whether the node votes only until the current change completes.
+    /// Whether the node votes only until the current change completes. It is always false with Multi-Paxos and QuePaxa.
     pub outgoing: bool,
     /// The leader priority. Leadership moves to the healthy voter with the highest priority.
     #[serde(default)]
@@ -32,6 +35,7 @@ pub struct MemberReply {
 
 /// The response to `GET /v1/members` and to every membership change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MembersReply {
     /// The number of times that the membership has changed. A change may name the version that it expects.
     pub version: u64,
@@ -40,6 +44,7 @@ pub struct MembersReply {
     /// The id of the leader, if the responding node knows it.
     pub leader_id: Option<u64>,
     /// The cluster's id, in hexadecimal.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Id"))]
     pub cluster_id: String,
     /// All voters and learners.
     pub members: Vec<MemberReply>,
@@ -49,15 +54,19 @@ pub struct MembersReply {
 /// Repeating a request changes nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MemberRequest {
     /// The id of the node to add or change.
+    #[cfg_attr(feature = "schema", schemars(range(min = 1)))]
     pub id: u64,
     /// The address for peers, `host:port`. Required for a new member; a known member keeps its address if it is
     /// missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::PeerAddress>"))]
     pub address: Option<String>,
-    /// The id of the data directory, 32 hexadecimal digits. Required for a new member.
+    /// The id of the data directory, as `kv-service inspect` shows it. Required for a new member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::StoreId>"))]
     pub store: Option<String>,
     /// Whether to add the node as a learner. If false, the node votes once it has caught up, except that a request that
     /// only changes a learner's address does not promote it.
@@ -72,6 +81,7 @@ pub struct MemberRequest {
     pub engine: Option<String>,
     /// The write quorum that the node expects. If it differs from the cluster's, the request is rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(range(min = 1)))]
     pub write_quorum: Option<u8>,
     /// The engine options that the node expects, each as `NAME=VALUE`. If an option on which the members must agree has
     /// another value in the cluster, the request is rejected.
@@ -79,6 +89,7 @@ pub struct MemberRequest {
     pub engine_options: Vec<String>,
     /// A member that the same change removes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(range(min = 1)))]
     pub replaces: Option<u64>,
     /// The membership version that the change expects. If the membership has changed since, nothing is done.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -87,18 +98,22 @@ pub struct MemberRequest {
 
 /// A member that the cluster was bootstrapped with.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Founder"))]
 pub struct FounderReply {
     /// The member's node id.
+    #[cfg_attr(feature = "schema", schemars(range(min = 1)))]
     pub id: u64,
     /// The member's peer address at bootstrap.
     pub address: String,
     /// The id of the data directory, 32 hexadecimal digits.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Id"))]
     pub store: String,
 }
 
 /// The response to `POST /v1/members`: the members, and what a joining node needs to store. The cluster id is a hash of
 /// `founders`, `restored_from`, `write_quorum` and `engine_options`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MemberAddedReply {
     /// The membership after the change. In JSON its fields are at the top level.
     #[serde(flatten)]
@@ -106,12 +121,15 @@ pub struct MemberAddedReply {
     /// The members that the cluster was bootstrapped with, sorted by id.
     pub founders: Vec<FounderReply>,
     /// The snapshot that the cluster was restored from, 32 hexadecimal digits; null if it started empty.
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::schema::Id>"))]
     pub restored_from: Option<String>,
     /// The number of voters that must store a write. It is omitted if the write quorum is a majority.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(range(min = 1)))]
     pub write_quorum: Option<u8>,
     /// The engine options on which all members must agree, each as `NAME=VALUE`.
     #[serde(default)]
+    #[cfg_attr(feature = "schema", schemars(skip_serializing_if = "crate::schema::is_optional"))]
     pub engine_options: Vec<String>,
 }
 

@@ -11,6 +11,7 @@ use super::members::MemberReply;
 
 /// A ballot: a leader's epoch. Ballots are compared by round, then by node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Ballot"))]
 pub struct BallotReply {
     /// The term in Raft, or the ballot's round in Paxos and QuePaxa. It restarts in each era.
     pub round: u64,
@@ -22,6 +23,7 @@ pub struct BallotReply {
 /// A node's current role in the consensus protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Role"))]
 pub enum RoleReply {
     /// The node proposes entries.
     Leader,
@@ -35,25 +37,39 @@ pub enum RoleReply {
 
 /// The response to `POST /v1/leader/transfer`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TransferReply {
     /// The leader, if the node knows it.
     pub leader_id: Option<u64>,
 }
 
+/// The response to `POST /v1/leader/campaign`: an election has started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct CampaignReply {
+    /// The id of the candidate.
+    #[cfg_attr(feature = "schema", schemars(range(min = 1)))]
+    pub node_id: u64,
+}
+
 /// The response to `GET /v1/status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct StatusReply {
     /// The name of the current engine, such as `raft`, `paxos` or `quepaxa`.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::BuiltInEngine"))]
     pub engine: String,
     /// The number of times that the cluster has switched its engine.
     #[serde(default)]
     pub era: u32,
     /// The cluster's version, which decides which releases can run in the cluster.
     #[serde(default)]
+    #[cfg_attr(feature = "schema", schemars(skip_serializing_if = "crate::schema::is_optional"))]
     pub cluster_version: u8,
     /// The id of the responding node.
     pub node_id: u64,
     /// The cluster's id, in hexadecimal.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::schema::Id"))]
     pub cluster_id: String,
     /// The node's current role.
     pub role: RoleReply,
@@ -75,6 +91,7 @@ pub struct StatusReply {
     pub members_changing: bool,
     /// When the node's certificate or its CA expires, in seconds since 1970.
     #[serde(default)]
+    #[cfg_attr(feature = "schema", schemars(skip_serializing_if = "crate::schema::is_optional"))]
     pub certificate_expires_unix_s: Option<u64>,
     /// All voters and learners, as this node sees them.
     pub members: Vec<MemberReply>,
@@ -86,6 +103,7 @@ pub struct StatusReply {
     pub engine_options: Vec<EngineOptionReply>,
     /// What this node has measured. A node of version 0.1 reports nothing.
     #[serde(default)]
+    #[cfg_attr(feature = "schema", schemars(skip_serializing_if = "crate::schema::is_optional"))]
     pub placement: PlacementReply,
     /// The state of local reads, if the cluster has them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -94,10 +112,12 @@ pub struct StatusReply {
 
 /// A node's distance from the voters, and at the leader the reason for its leadership.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Placement"))]
 pub struct PlacementReply {
-    /// The round trip to each voter, by node id. A follower measures them only while its leader has a distant voter.
+    /// The round trip to each voter in microseconds, by node id. A follower measures them only while its leader has a
+    /// distant voter.
     pub round_trips_us: BTreeMap<u64, u64>,
-    /// At the leader, the calculated mean latency of a put for each voter, if that voter led.
+    /// At the leader, the calculated mean latency of a put in microseconds for each voter, if that voter led.
     pub put_latencies_us: BTreeMap<u64, u64>,
     /// At the leader, a text that completes the sentence "The node leads because …".
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -119,6 +139,7 @@ impl From<&Diagnostics> for PlacementReply {
 
 /// Whether a node can serve local reads.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "LocalReads"))]
 pub struct LocalReadsReply {
     /// `trusted`, `starting`, `inaccurate` or `stepped`. Unless the clock is trusted, every local read asks a quorum.
     pub clock: String,
@@ -126,6 +147,7 @@ pub struct LocalReadsReply {
 
 /// An engine option at one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "EngineOption"))]
 pub struct EngineOptionReply {
     /// The option's name, as in `NAME=VALUE`.
     pub name: String,
@@ -142,6 +164,7 @@ pub struct EngineOptionReply {
 /// The value of an engine option: a Boolean or a number in JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(inline))]
 pub enum OptionValueReply {
     /// The value of an option that is on or off.
     Bool(bool),
@@ -160,6 +183,7 @@ impl std::fmt::Display for OptionValueReply {
 
 /// The quorums of the voters. During a membership change, these are the quorums of the new voters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Quorums"))]
 pub struct QuorumsReply {
     /// The quorum that commits a write under a running leader.
     pub write: QuorumReply,
@@ -169,8 +193,10 @@ pub struct QuorumsReply {
 
 /// The size and fault tolerance of one kind of quorum.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Quorum"))]
 pub struct QuorumReply {
     /// The number of voters that must respond.
+    #[cfg_attr(feature = "schema", schemars(range(min = 1)))]
     pub size: usize,
     /// The number of voters that may fail.
     pub failures_tolerated: usize,
@@ -178,15 +204,18 @@ pub struct QuorumReply {
 
 /// The response to `GET /v1/digest`. Two nodes with the same index have the same digest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DigestReply {
     /// The applied index at which the digest was computed.
     pub index: u64,
     /// SHA-256 over the state machine's state, in hexadecimal.
+    #[cfg_attr(feature = "schema", schemars(pattern("^[0-9a-f]{64}$")))]
     pub digest: String,
 }
 
 /// The response to `POST /v1/compact`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct CompactReply {
     /// The oldest revision that clients may still read or watch.
     pub revision: u64,
@@ -194,6 +223,7 @@ pub struct CompactReply {
 
 /// The response to `POST /v1/defragment`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DefragmentReply {
     /// The node that was defragmented.
     pub node_id: u64,
@@ -203,6 +233,7 @@ pub struct DefragmentReply {
 
 /// The response to `POST /v1/verify`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct VerifyReply {
     /// The node whose data was read.
     pub node_id: u64,
@@ -214,6 +245,7 @@ pub struct VerifyReply {
 
 /// The response to `POST /v1/snapshot`. It describes a snapshot that the same node offers for download.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SnapshotReply {
     /// The last log index that the snapshot covers.
     pub snapshot_index: u64,

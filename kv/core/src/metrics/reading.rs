@@ -6,14 +6,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use consensus_api::{NodeId, ReplicaStatus};
-use kv_api::protocol::BallotWord;
+use kv_api::protocol::{BallotWord, Recent};
 use kv_machine::HistoryUsage;
 use parking_lot::Mutex;
 use replica::Histogram;
 
 use super::Counts;
 use super::etcd_names::{EtcdCounts, OpenStream, StreamCall};
-use super::history::{History, Recent};
+use super::history::History;
 use super::requests::{Interface, Operation, RequestDurations, Series, Timer};
 use crate::backend::Backend;
 use crate::certificates::Certificates;

@@ -4,12 +4,11 @@ use axum::extract::{Request, State};
 use consensus_api::{ReplicaStatus, Role};
 use kv_api::mvcc;
 use kv_api::protocol::{
-    BallotReply, CompactReply, Consistency, DefragmentReply, DigestReply, LocalReadsReply, REDIRECT_PARAMETER,
-    RoleReply, StatusReply, TransferReply, quorums_of,
+    BallotReply, CampaignReply, CompactReply, Consistency, DefragmentReply, DigestReply, LocalReadsReply,
+    REDIRECT_PARAMETER, RoleReply, StatusReply, TransferReply, quorums_of,
 };
 use kv_core::Error;
 use kv_core::admin::member_id;
-use serde_json::json;
 
 use super::access::audit_detail;
 use super::context::{ApiResult, SharedContext, read_response, write_response};
@@ -108,7 +107,7 @@ pub(super) async fn campaign(State(context): SharedContext, request: Request) ->
     Query::parse(request.uri(), &[])?;
     let outcome = context.service.admin().campaign().await;
     outcome.map_err(|error| context.error(error))?;
-    write_response(&json!({ "node_id": context.service.settings().identity.node.0 }))
+    write_response(&CampaignReply { node_id: context.service.settings().identity.node.0 })
 }
 
 fn role(role: Role) -> RoleReply {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::response::Response;
 use hyper::StatusCode;
+use kv_api::protocol::ReadyReply;
 use serde_json::{Value, json};
 
 use super::context::{SharedContext, json};
@@ -31,20 +32,15 @@ pub(super) async fn live_without_cluster() -> Response {
 pub(super) async fn ready(State(context): SharedContext) -> Response {
     let outcome = context.service.status().check_ready().await;
     let status = context.service.status().replica();
-    let mut body = json!({
-        "ready": outcome.is_ok(),
-        "member": context.service.settings().identity.is_in(&status.engine.membership),
-        "leader_known": status.engine.leader.is_some(),
-        "commit_index": status.engine.commit_index.0,
-        "applied_index": status.applied_index.0,
+    let body = json!(ReadyReply {
+        ready: outcome.is_ok(),
+        member: context.service.settings().identity.is_in(&status.engine.membership),
+        leader_known: status.engine.leader.is_some(),
+        commit_index: status.engine.commit_index.0,
+        applied_index: status.applied_index.0,
+        message: outcome.as_ref().err().map(ToString::to_string),
     });
-    match outcome {
-        Ok(()) => json(body.to_string()),
-        Err(reason) => {
-            body["message"] = json!(reason.to_string());
-            unavailable(&body)
-        }
-    }
+    if outcome.is_ok() { json(body.to_string()) } else { unavailable(&body) }
 }
 
 fn unavailable(body: &Value) -> Response {

@@ -1,5 +1,8 @@
 //! `GET /v1/openapi.json`: the API as an OpenAPI 3.1 document. Tests compare it with the routes, parameters, headers
 //! and error codes.
+//!
+//! `make reference` writes the document's last part, `components.schemas`, from the types of `kv-api`. Edit the rest by
+//! hand.
 
 use axum::extract::Request;
 use axum::response::Response;

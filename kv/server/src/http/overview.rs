@@ -3,71 +3,11 @@
 use axum::extract::{Request, State};
 use consensus_api::{NodeId, Role};
 use kv_api::EngineCatalog;
-use kv_api::protocol::BallotWord;
-use kv_core::metrics::{Reading, Recent, ReportedLog, SummaryRange};
-use serde::Serialize;
+use kv_api::protocol::{LogOverview, MemberLog, MemberOverview, Overview, RangeOverview, RoleReply};
+use kv_core::metrics::{Reading, ReportedLog, SummaryRange};
 
 use super::context::{ApiResult, SharedContext, read_response};
 use super::query::Query;
-
-#[derive(Serialize)]
-struct Overview {
-    node_id: u64,
-    engine: String,
-    leader_id: Option<u64>,
-    round: u64,
-    ballot_word: BallotWord,
-    ballot: String,
-    uptime_ms: u128,
-    keys: u64,
-    sessions: u64,
-    watches: u64,
-    members: Vec<MemberOverview>,
-    log: LogOverview,
-    history: Recent,
-    warnings: Vec<String>,
-}
-
-#[derive(Serialize)]
-struct MemberOverview {
-    id: u64,
-    http: Option<String>,
-    role: &'static str,
-    priority: u8,
-    connected: bool,
-    round_trip_us: Option<u128>,
-    lag_entries: Option<u64>,
-    log: Option<MemberLog>,
-}
-
-/// The newest part of a member's durable log, as the member last reported it.
-#[derive(Serialize)]
-struct MemberLog {
-    age_ms: u128,
-    trimmed_index: u64,
-    listed_from: u64,
-    commit_index: u64,
-    ranges: Vec<RangeOverview>,
-}
-
-#[derive(Serialize)]
-struct RangeOverview {
-    first: u64,
-    last: u64,
-    ballot_word: BallotWord,
-    ballot: String,
-}
-
-#[derive(Serialize)]
-struct LogOverview {
-    trimmed_index: u64,
-    snapshot_index: u64,
-    applied_index: u64,
-    commit_index: u64,
-    last_index: u64,
-    holes: Vec<[u64; 2]>,
-    missing_entries: u64,
-}
 
 pub(super) async fn overview(State(context): SharedContext, request: Request) -> ApiResult {
     Query::parse(request.uri(), &[])?;
@@ -109,10 +49,10 @@ fn warnings(now: &Reading) -> Vec<String> {
 fn member(now: &Reading, id: NodeId, http: Option<String>, engines: &EngineCatalog) -> MemberOverview {
     let (engine, is_this_node) = (&now.status.engine, id == now.status.node);
     let role = match engine.role {
-        _ if engine.leader == Some(id) => "leader",
-        Role::Candidate if is_this_node => "candidate",
-        _ if engine.membership.is_voter(id) => "follower",
-        _ => "learner",
+        _ if engine.leader == Some(id) => RoleReply::Leader,
+        Role::Candidate if is_this_node => RoleReply::Candidate,
+        _ if engine.membership.is_voter(id) => RoleReply::Follower,
+        _ => RoleReply::Learner,
     };
     let connected = is_this_node || now.is_connected(id);
     let reported = now.counts.replica.reported_lags.get(&id).copied().filter(|_| connected);

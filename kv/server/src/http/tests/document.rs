@@ -237,7 +237,7 @@ async fn the_document_lists_exactly_the_request_headers() {
 #[test]
 fn every_error_code_has_an_example_under_its_status() {
     let document = Document::new();
-    let named = &document.schema("Error")["properties"]["error"]["enum"];
+    let named = &document.follow(&document.schema("Error")["properties"]["error"])["enum"];
     let all: Vec<Value> = ErrorCode::ALL.iter().map(|code| serde_json::to_value(code).unwrap()).collect();
     assert_eq!(named, &Value::from(all));
     let mut by_code: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
