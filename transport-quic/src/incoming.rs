@@ -24,9 +24,9 @@ use crate::peers::context::SharedContext;
 use crate::rejections::{Rejection, RejectionCause};
 
 /// The maximum number of incoming connections that belong to peers or are not authenticated yet.
-const CONNECTIONS_MAX: usize = 1024;
-/// The same limit for one IP address, so that its unfinished handshakes do not keep peers out.
-const CONNECTIONS_PER_ADDRESS_MAX: usize = 256;
+pub const CONNECTIONS_MAX: usize = 1024;
+/// The maximum number of such connections from one IP address, so that its unfinished handshakes do not keep peers out.
+pub const CONNECTIONS_PER_ADDRESS_MAX: usize = 256;
 /// With this many connections, a sender must first validate its address (RFC 9000 §8.1.2), which costs one round trip.
 /// Established peers count too, but each has only one incoming connection, so they stay far below this number.
 const UNVALIDATED_MAX: usize = 128;

@@ -103,6 +103,7 @@ pub use handshake_rejection::HandshakeRejection;
 pub use hello::SERVICE_ADDRESS_BYTES_MAX;
 pub use holder::CertificateHolder;
 pub use host_certificate::HostCertificateError;
+pub use incoming::{CONNECTIONS_MAX, CONNECTIONS_PER_ADDRESS_MAX};
 pub use node_files::NodeFiles;
 pub use peers::context::Founder;
 pub use rejections::{Rejection, RejectionCause};

@@ -1,4 +1,4 @@
-//! The Prometheus metrics that every node has, whatever its state machine is. `docs/metrics.md` explains each metric.
+//! The Prometheus metrics that every node has, whatever its state machine is. `docs/reference/metrics.md` lists them.
 //!
 //! Counters start at zero when the node starts. They are not read atomically, so they may disagree by a few requests.
 

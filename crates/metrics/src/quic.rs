@@ -15,9 +15,9 @@ type LaneMetric = (&'static str, &'static str, fn(&LaneCounts) -> u64);
 /// Counters with one value per lane.
 const LANE_METRICS: [LaneMetric; 5] = [
     ("quorate_sent_messages", "Messages given to the connections with peers", |lane| lane.sent_messages),
-    ("quorate_sent_bytes", "Bytes of these messages, without frames", |lane| lane.sent_bytes),
+    ("quorate_sent_bytes", "Bytes of the sent messages, without frames", |lane| lane.sent_bytes),
     ("quorate_received_messages", "Messages from peers", |lane| lane.received_messages),
-    ("quorate_received_bytes", "Bytes of these messages, without frames", |lane| lane.received_bytes),
+    ("quorate_received_bytes", "Bytes of the received messages, without frames", |lane| lane.received_bytes),
     (
         "quorate_dropped_messages",
         "Messages to connected peers that were too large, or found their queue full",
@@ -49,7 +49,7 @@ pub fn encode_quic(
     for (name, help, value) in [
         ("quorate_wire_sent_bytes", "Bytes of UDP datagrams sent to peers", wire.sent_bytes),
         ("quorate_wire_sent_datagrams", "UDP datagrams sent to peers", wire.sent_datagrams),
-        ("quorate_wire_lost_packets", "Packets to peers that QUIC took for lost", wire.lost_packets),
+        ("quorate_wire_lost_packets", "Packets to peers that QUIC considers lost", wire.lost_packets),
     ] {
         counter(encoder, name, help, value)?;
     }

@@ -41,9 +41,9 @@ use permissions::Enforcement;
 pub(crate) use admin_permit::AdminPermit;
 pub use audit::AuditLine;
 pub use caller::Caller;
-pub use changes::CredentialRules;
+pub use changes::{CredentialRules, GRANTS_MAX, TOKENS_MAX, USERS_MAX};
 pub use login::LoginError;
-pub use named_roles::RoleRequest;
+pub use named_roles::{ROLES_MAX, ROLES_PER_USER_MAX, RoleRequest};
 pub use permissions::{Need, Permissions};
 pub use principal::{ADMIN, Principal};
 

@@ -22,6 +22,7 @@ use tokio::sync::watch;
 use crate::error::Error;
 use crate::memory::MemoryBudget;
 
+pub use shared_barrier::READS_MAX;
 pub(crate) use shared_barrier::SharedBarrier;
 
 /// The message for a node that is not a member.

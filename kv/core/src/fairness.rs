@@ -54,7 +54,7 @@ impl AccountLimits {
     }
 
     /// Returns the maximum number of units that the account may hold.
-    pub(crate) fn units_max(&self, account: Account) -> usize {
+    pub fn units_max(&self, account: Account) -> usize {
         match account {
             Account::Unlimited => self.capacity,
             Account::User(_) => self.capacity.div_ceil(2),

@@ -83,6 +83,11 @@ static COUNTS: [AtomicU64; LIMITS.len()] = [const { AtomicU64::new(0) }; LIMITS.
 static LOGGED_AT: Mutex<[Option<Instant>; LIMITS.len()]> = Mutex::new([None; LIMITS.len()]);
 
 impl Limit {
+    /// Returns the label and the remedy of each limit.
+    pub fn remedies() -> impl Iterator<Item = (&'static str, &'static str)> {
+        LIMITS.into_iter().map(|(_, label, remedy)| (label, remedy))
+    }
+
     /// Counts that the limit was reached, and logs a warning unless this limit was logged within the last minute.
     pub fn report(self) {
         self.log(COUNTS[self as usize].fetch_add(1, Ordering::Relaxed) + 1);
@@ -161,12 +166,8 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_secs(1);
 
     #[test]
-    fn each_limit_has_its_own_row_and_is_documented() {
-        let page = include_str!("../../../docs/metrics.md");
-        for (at, (limit, label, _)) in LIMITS.into_iter().enumerate() {
-            assert_eq!(limit as usize, at);
-            assert!(page.contains(&format!("`{label}`")), "{label}");
-        }
+    fn each_limit_has_its_own_row() {
+        assert!(LIMITS.iter().enumerate().all(|(row, (limit, ..))| *limit as usize == row));
     }
 
     #[tokio::test]

@@ -26,8 +26,9 @@ use connections::Connections;
 use threads::PortThreads;
 use tls::{Alpn, TlsPolicy};
 
+pub use anonymous::ANONYMOUS_REQUESTS_MAX;
 pub use anonymous_memory::AnonymousMemory;
-pub use connections::{Busy, Connection, CountedBody};
+pub use connections::{Busy, Connection, CountedBody, OWN_REQUESTS, SHARED_REQUESTS_MAX, busy_max};
 pub(crate) use metered::ETCD_PORT_BYTES;
 use metered::Metered;
 pub use threads::threads_per_port;
@@ -38,7 +39,7 @@ pub use web_pages::{HostNames, single_header};
 /// that many. Further connections evict idle connections.
 pub const HTTP_CONNECTIONS_MAX: usize = 4096;
 /// The same limit for the native protocol, whose connections need less memory.
-const NATIVE_CONNECTIONS_MAX: usize = 16_384;
+pub const NATIVE_CONNECTIONS_MAX: usize = 16_384;
 /// A connection of the native protocol has no idle timeout. After this time without traffic, the kernel checks that its
 /// client still exists.
 const KEEPALIVE: Duration = Duration::from_secs(10);
@@ -47,7 +48,7 @@ const KEEPALIVE: Duration = Duration::from_secs(10);
 #[cfg(target_os = "linux")]
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
 /// The time limit for the first byte of a connection and its TLS handshake.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
+pub const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// The time limit for a request's head, and for an idle connection. It is long, so that the client usually closes an
 /// idle connection first. If the node closed first, the close could race with a new write, whose outcome would then be
 /// unknown to the client.

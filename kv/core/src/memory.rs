@@ -1,4 +1,4 @@
-//! Divides `--memory-mb` into shares. `docs/operations.md` has the same table.
+//! Divides `--memory-mb` into shares. `docs/reference/limits.md` lists them.
 //!
 //! The caches enforce their own shares. The shares for requests, responses and watches each have a [`MemoryPool`],
 //! which all front ends use. The key index is not part of the total, because it grows with the data and has its own
@@ -66,6 +66,13 @@ const SHARES: [(Share, &str, [usize; 3]); 15] = [
     (Share::Frames, "frames", [16, 32, 16]),
     (Share::Other, "other", [116, 128, 72]),
 ];
+
+impl Share {
+    /// Returns every share with its name in the metrics.
+    pub fn all() -> impl Iterator<Item = (Share, &'static str)> {
+        SHARES.into_iter().map(|(share, name, _)| (share, name))
+    }
+}
 
 /// The memory limits of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -206,15 +213,6 @@ mod tests {
             // Each share is rounded down to a KiB.
             let unused_bytes = ((mb as usize) << 20) - usage.iter().map(|share| share.limit_bytes).sum::<usize>();
             assert!(unused_bytes < SHARES.len() << 10, "{unused_bytes} bytes of {mb} MiB belong to no share");
-        }
-    }
-
-    #[test]
-    fn the_documentation_has_the_same_shares() {
-        let document =
-            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operations.md")).unwrap();
-        for (_, name, [smallest, of_gib, further]) in SHARES {
-            assert!(document.contains(&format!("| `{name}` | {smallest} | {of_gib} | {further} |")), "{name}");
         }
     }
 }

@@ -33,7 +33,9 @@ use crate::memory::{Memory, MemoryPool, Reservation};
 use queue::ReadQueue;
 use ranges::{Cost, RangeQueues};
 
+pub use crate::backend::READS_MAX;
 pub use kv_machine::{Listed, Listing};
+pub use queue::WAITING_MAX;
 
 /// The maximum number of items in a page of a scan, or of the list of sessions.
 pub const PAGE_ITEMS_MAX: u64 = 1000;

@@ -43,7 +43,7 @@ use feed::Feed;
 use pages::Pages;
 use source::Source;
 
-pub use connection::{WATCH_CONNECTIONS_MAX, WatchConnection, WatchSlot};
+pub use connection::{WATCH_CONNECTIONS_MAX, WATCHER_BYTES, WatchConnection, WatchSlot};
 pub use feed::Turn;
 pub use pages::Encoder;
 pub use recent::{Cursor, PAGE_BYTES_MAX, PAGE_EVENTS_MAX, Page};
@@ -53,7 +53,7 @@ pub use watcher::Watcher;
 
 /// How long a watch waits for memory before its client is told to use another node. This is longer than the front ends
 /// wait for a client that reads nothing (up to 30 s), so that such clients are disconnected first.
-const MEMORY_TIMEOUT: Duration = Duration::from_secs(40);
+pub const MEMORY_TIMEOUT: Duration = Duration::from_secs(40);
 
 const TOO_MANY_WATCHERS: &str = "this node has no memory for another watch; end some, or raise --memory-mb";
 

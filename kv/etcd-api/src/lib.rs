@@ -33,6 +33,15 @@ use kv_core::auth::Need;
 pub use maintenance::bytes_before_trailer;
 pub use port::EtcdPort;
 
+/// The limits of etcd's API, which `docs/reference/limits.md` lists.
+pub mod limits {
+    pub use crate::concurrency::queue::WAITERS_MAX;
+    pub use crate::port::STREAMS_MAX as CALLS_MAX;
+    pub use crate::port::unsent::BYTES_PER_SECOND_MIN;
+    pub use crate::server::read_ahead::QUEUE_BYTES_MAX;
+    pub use crate::watch::limits::{NODE_WATCHES_MAX, STREAM_WATCHES_MAX, STREAMS_MAX};
+}
+
 /// The version of etcd that the API follows and reports. `scripts/get-etcd` fetches this version for the tests.
 pub const ETCD_VERSION: &str = "3.5.30";
 /// The maximum size of a request in bytes. It equals etcd's default of 1.5 MiB.

@@ -11,7 +11,7 @@ mod frames;
 mod metrics;
 mod starting;
 mod timeout;
-mod unsent;
+pub(crate) mod unsent;
 
 use std::convert::Infallible;
 use std::io;
@@ -52,7 +52,7 @@ use filtered_socket::FilteredSocket;
 use unsent::Unsent;
 
 /// The maximum number of calls on one connection. A client queues further calls.
-const STREAMS_MAX: u32 = 4096;
+pub const STREAMS_MAX: u32 = 4096;
 /// The maximum number of unread request bytes per connection. Each request has a smaller window, so that it cannot
 /// block the other requests.
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 20;

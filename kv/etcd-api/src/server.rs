@@ -19,7 +19,7 @@ mod memory;
 mod methods;
 mod monitoring;
 mod pieces;
-mod read_ahead;
+pub(crate) mod read_ahead;
 mod response_body;
 mod responses;
 mod routed;

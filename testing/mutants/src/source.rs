@@ -34,8 +34,7 @@ const CORE_TESTS: &str = "\n[[test]]\nname = \"core_tests\"\npath = \"src/lib.rs
 pub(crate) fn copy_with_mutants(metadata: &Metadata, mutants: &[Mutant], copy: &Path) -> Result<()> {
     let root = metadata.workspace_root.as_std_path();
     let edited = mutated_files(root, mutants)?;
-    // A test of `kv-core` includes the page of metrics.
-    let mut files: BTreeSet<PathBuf> = ["Cargo.toml", "Cargo.lock", "docs/metrics.md"].map(PathBuf::from).into();
+    let mut files: BTreeSet<PathBuf> = ["Cargo.toml", "Cargo.lock"].map(PathBuf::from).into();
     for package in metadata.workspace_packages() {
         let Some(folder) = package.manifest_path.parent() else { continue };
         files.extend(files_below(folder.as_std_path(), root)?);

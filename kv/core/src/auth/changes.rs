@@ -16,10 +16,12 @@ use crate::error::{AuthError, Error, RoleError};
 /// The user that etcd's clients expect to be an admin.
 pub(super) const ROOT_USER: &str = "root";
 
-pub(super) const USERS_MAX: usize = 1024;
+/// The maximum number of users.
+pub const USERS_MAX: usize = 1024;
 /// The maximum number of grants per user, and per named role.
-pub(super) const GRANTS_MAX: usize = 32;
-const TOKENS_MAX: usize = 16;
+pub const GRANTS_MAX: usize = 32;
+/// The maximum number of tokens per user.
+pub const TOKENS_MAX: usize = 16;
 /// The maximum length of a granted prefix or key, and of each bound of a granted range.
 const BOUND_BYTES_MAX: usize = 255;
 

@@ -20,9 +20,10 @@ use crate::error::{AuthError, Error, RoleError};
 
 /// With a user's name, this forms the role that shows the user's direct grants. No stored role begins with it.
 const DIRECT_ROLE_PREFIX: &str = "user:";
-const ROLES_MAX: usize = 1024;
+/// The maximum number of named roles.
+pub const ROLES_MAX: usize = 1024;
 /// The maximum number of named roles per user, which bounds the work of each permission check.
-const ROLES_PER_USER_MAX: usize = 8;
+pub const ROLES_PER_USER_MAX: usize = 8;
 
 /// A change that involves named roles.
 #[derive(Clone, Debug, PartialEq, Eq)]

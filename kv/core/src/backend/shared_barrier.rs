@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::limit::Limit;
 
 /// The maximum number of reads that wait for a barrier, whether it has started or not.
-const READS_MAX: usize = 65_536;
+pub const READS_MAX: usize = 65_536;
 
 struct Waiter {
     timeout: Duration,

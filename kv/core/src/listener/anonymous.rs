@@ -11,7 +11,7 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// The maximum number of anonymous requests in progress, across all connections.
-pub(super) const ANONYMOUS_REQUESTS_MAX: usize = 1024;
+pub const ANONYMOUS_REQUESTS_MAX: usize = 1024;
 
 #[derive(Debug)]
 pub(super) struct AnonymousLimit {

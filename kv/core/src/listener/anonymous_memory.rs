@@ -41,10 +41,15 @@ struct Shared {
 }
 
 impl AnonymousMemory {
+    /// Returns the size of the budget in bytes, for a node with this memory limit.
+    pub fn bytes_max(memory: MemoryBudget) -> usize {
+        // The cast is exact on 64-bit targets.
+        (memory.total_bytes() / LIMIT_FRACTION) as usize
+    }
+
     /// Creates the budget of a node with this memory limit.
     pub fn new(memory: MemoryBudget) -> AnonymousMemory {
-        // The cast is exact on 64-bit targets.
-        let limit = AnonymousLimit::new((memory.total_bytes() / LIMIT_FRACTION) as usize, USUAL_BYTES);
+        let limit = AnonymousLimit::new(AnonymousMemory::bytes_max(memory), USUAL_BYTES);
         AnonymousMemory(Arc::new(Shared { limit: Mutex::new(limit), next_id: AtomicU64::new(0) }))
     }
 

@@ -34,9 +34,9 @@ use crate::fairness::{Account, AccountLimits, AccountPermit};
 use crate::limit::Limit;
 
 /// The number of requests in progress that a connection may always have, regardless of other clients.
-const OWN_REQUESTS: usize = 8;
+pub const OWN_REQUESTS: usize = 8;
 /// The maximum number of further requests in progress, across all connections. One address or user may have half.
-const SHARED_REQUESTS_MAX: usize = 16_384;
+pub const SHARED_REQUESTS_MAX: usize = 16_384;
 const USER_AT_LIMIT: &str = "this user has too many requests in progress; retry later, or at another node";
 
 /// The open connections of a server.
@@ -94,7 +94,7 @@ pub struct Busy {
 }
 
 /// Returns how many of these connections may have a request in progress.
-fn busy_max(connections_max: usize) -> usize {
+pub fn busy_max(connections_max: usize) -> usize {
     connections_max * 3 / 4
 }
 

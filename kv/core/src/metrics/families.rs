@@ -97,7 +97,11 @@ fn gauges(counts: &Counts) -> [(&'static str, &'static str, u64); 9] {
             "Free space on the disk of the data directory",
             counts.space.disk.available_bytes,
         ),
-        ("quorate_disk_size_bytes", "Used and free space on that disk", counts.space.disk.size_bytes),
+        (
+            "quorate_disk_size_bytes",
+            "Used and free space on the disk of the data directory",
+            counts.space.disk.size_bytes,
+        ),
         (
             "quorate_disk_required_bytes",
             "Free space below which the data may not grow",

@@ -12,7 +12,8 @@ use tokio::sync::oneshot;
 use crate::error::Error;
 use crate::limit::Limit;
 
-const WAITING_MAX: usize = 65_536;
+/// The maximum number of reads that wait for the disk.
+pub const WAITING_MAX: usize = 65_536;
 /// The maximum number of batches in progress. Each batch occupies a thread, and its results may take megabytes.
 pub(super) const WORKERS_MAX: usize = 4;
 

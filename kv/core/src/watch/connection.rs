@@ -19,7 +19,7 @@ pub const WATCH_CONNECTIONS_MAX: usize = 1024;
 /// The maximum number of watchers of a connection that read or hold a page.
 const PAGES_MAX: usize = 2;
 /// The memory of an idle watcher with its task, apart from its range.
-const WATCHER_BYTES: usize = 2560;
+pub const WATCHER_BYTES: usize = 2560;
 
 /// A connection with watchers. It counts towards [`WATCH_CONNECTIONS_MAX`] until it is dropped.
 pub struct WatchConnection {

@@ -10,7 +10,7 @@
 mod election;
 mod lock;
 mod observer;
-mod queue;
+pub(crate) mod queue;
 #[cfg(test)]
 mod tests;
 

@@ -19,7 +19,7 @@ use crate::convert::signed;
 use crate::{Client, Error, Need, Store, lease};
 
 /// The maximum number of waiting calls in one service of a node.
-pub(super) const WAITERS_MAX: usize = 4096;
+pub const WAITERS_MAX: usize = 4096;
 /// After a change of unrelated keys, each waiting call pauses this long times the number of waiting calls. Together,
 /// the calls then check the store at most 10,000 times per second, regardless of the write rate.
 const PAUSE_PER_WAITER: Duration = Duration::from_micros(100);

@@ -13,7 +13,7 @@ use runtime::time::{Instant, sleep};
 /// Consecutive parts whose deadlines differ by at most this time share an entry, which keeps the list short under load.
 const GROUP_SPAN: Duration = Duration::from_secs(1);
 /// The deadline of a part is [`STALL_MAX`] plus the time that it takes to send at this rate.
-const BYTES_PER_SECOND_MIN: usize = 256 << 10;
+pub const BYTES_PER_SECOND_MIN: usize = 256 << 10;
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The deadlines of a connection's unsent response parts. Each part holds a reference to its group, and the connection

@@ -20,7 +20,7 @@ use crate::Client;
 
 /// The maximum memory for the waiting requests of one stream. It holds 32,768 requests of 128 bytes. Larger requests
 /// fill the stream's flow control window before they reach h2's limit.
-const QUEUE_BYTES_MAX: u32 = 8 << 20;
+pub const QUEUE_BYTES_MAX: u32 = 8 << 20;
 /// The memory that a waiting part takes besides its bytes.
 const PART_OVERHEAD_BYTES: usize = 128;
 

@@ -5,11 +5,13 @@ use std::sync::Arc;
 use kv_core::fairness::AccountLimits;
 use tokio::sync::Semaphore;
 
-pub(super) const NODE_WATCHES_MAX: usize = 65_536;
-pub(super) const STREAM_WATCHES_MAX: usize = 32_768;
+/// The maximum number of watches per node.
+pub const NODE_WATCHES_MAX: usize = 65_536;
+/// The maximum number of watches per stream.
+pub const STREAM_WATCHES_MAX: usize = 32_768;
 /// The maximum number of streams per node. A stream counts only from its first watch on, so that clients without
 /// permissions cannot use up the limit.
-pub(super) const STREAMS_MAX: usize = 4096;
+pub const STREAMS_MAX: usize = 4096;
 
 pub(super) struct Limits {
     pub(super) watches: Arc<Semaphore>,

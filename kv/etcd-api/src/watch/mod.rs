@@ -7,7 +7,7 @@
 //!   still has their events.
 
 mod fragments;
-mod limits;
+pub(crate) mod limits;
 mod stream;
 #[cfg(test)]
 mod tests;

@@ -11,7 +11,7 @@ use kv_api::{SessionId, SessionLimit, SessionOwner};
 use super::{SESSIONS_MAX, SESSIONS_PER_CLIENT_MAX, SESSIONS_REPLY_BYTES_MAX};
 
 /// The maximum size in bytes of the replies that the sessions of one account keep, not counting their shares.
-pub(super) const ACCOUNT_REPLY_BYTES_MAX: usize = SESSIONS_REPLY_BYTES_MAX / 4;
+pub const ACCOUNT_REPLY_BYTES_MAX: usize = SESSIONS_REPLY_BYTES_MAX / 4;
 
 /// The party whose limits a session counts against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

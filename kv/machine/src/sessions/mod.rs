@@ -18,7 +18,7 @@
 //! - When all sessions together are full, or all sessions of its [account](accounts), a session may still use its
 //!   share.
 
-mod accounts;
+pub(crate) mod accounts;
 mod expiry;
 pub(crate) mod leases;
 pub(crate) mod session_store;

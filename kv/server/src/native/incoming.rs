@@ -18,12 +18,13 @@ use runtime::time::{Sleep, sleep};
 use tokio::io::AsyncReadExt;
 
 /// A frame up to this size needs no reservation, and is decoded on the connection's thread.
-const SMALL_BYTES_MAX: usize = 256 << 10;
+pub const SMALL_BYTES_MAX: usize = 256 << 10;
 /// A large frame must arrive within this time plus the time that it takes at [`BYTES_PER_SECOND_MIN`].
-const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(10);
-const BYTES_PER_SECOND_MIN: usize = 64 << 10;
+pub const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The slowest rate at which a large frame may arrive.
+pub const BYTES_PER_SECOND_MIN: usize = 64 << 10;
 /// How long a connection waits for the memory for a frame before it is closed.
-const MEMORY_TIMEOUT: Duration = Duration::from_secs(60);
+pub const MEMORY_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ReceiveError {

@@ -35,6 +35,9 @@ use runtime::task::Handle;
 use runtime::task::JoinHandle;
 use tokio::sync;
 
+pub use incoming::{ARRIVAL_TIMEOUT, BYTES_PER_SECOND_MIN, MEMORY_TIMEOUT, SMALL_BYTES_MAX};
+pub use outgoing::STALL_MAX;
+
 /// What all connections share.
 struct Shared {
     service: Arc<Service>,

@@ -11,7 +11,7 @@ use runtime::time::timeout;
 use tokio::io::AsyncWriteExt;
 
 /// The maximum time for which a client may read nothing. The limit is needed because its unsent data holds memory.
-const STALL_MAX: Duration = Duration::from_secs(10);
+pub const STALL_MAX: Duration = Duration::from_secs(10);
 
 /// Writes and flushes everything, however long it takes, as long as the client continues to read.
 pub(super) async fn write_all(stream: &mut dyn Stream, mut bytes: &[u8]) -> io::Result<()> {
