@@ -1,4 +1,5 @@
-//! The figures that can be measured, each with its unit and its direction. `docs/plans.md` defines them.
+//! The figures that can be measured, each with its unit and its direction. `make reference` writes their doc comments
+//! to `docs/reference/plans.md`.
 
 use std::collections::BTreeMap;
 
@@ -7,54 +8,107 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) type Figures = BTreeMap<Figure, f64>;
 
-/// Plans and results name a figure in snake case: `p50_us`.
+/// Every point records all figures that apply to it. Plans and results name a figure in snake case, such as `p50_us`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) enum Figure {
+    /// The operations per second that succeeded within the window.
     ThroughputPerS,
+    /// The mean latency of all operations.
     MeanUs,
+    /// The median latency of all operations.
     P50Us,
+    /// The 99th percentile of the latency of all operations.
     P99Us,
+    /// The 99.9th percentile of the latency of all operations.
     P999Us,
+    /// The highest latency of all operations.
     MaxUs,
+    /// The mean latency of puts.
     PutMeanUs,
+    /// The median latency of puts.
     PutP50Us,
+    /// The 99th percentile of the latency of puts.
     PutP99Us,
+    /// The median latency of gets.
     GetP50Us,
+    /// The 99th percentile of the latency of gets.
     GetP99Us,
+    /// With `kubernetes`, the median time from sending a write until the watch reports it.
     WatchP50Us,
+    /// With `kubernetes`, the 99th percentile of the time from sending a write until the watch reports it.
     WatchP99Us,
+    /// The longest time without an acknowledged write, or without a read if the load has no writes.
     PauseUs,
+    /// 1 if a pause of over 250 ms reaches into the last 500 ms of the window, or if the change is not complete by its
+    /// end. It needs an event. It is missing with `random_faults`, and if the last event is `delay`, `links`,
+    /// `slow-disk`, `slow-minority` or `random-minority`, because the figures then describe the service during the
+    /// fault.
     Unrecovered,
+    /// The time until a handover, a membership change or a switch is complete, or until another node leads after
+    /// `hang-disk`.
     ChangeUs,
+    /// With `open_tail`, the time from the campaign to the first acknowledged put.
     FirstPutUs,
+    /// The bytes that the surviving nodes exchanged. etcd does not have it.
     MovedBytes,
+    /// The entries that the surviving nodes wrote again. etcd does not have it.
     RewrittenEntries,
+    /// The entries that the nodes wrote to their logs. etcd does not have it.
     WrittenEntries,
+    /// The number of times that a node became the leader. etcd does not have it.
     NewLeaders,
+    /// The number of nodes that took a snapshot. etcd does not have it.
     NodesWithSnapshot,
+    /// The CPU time of all nodes, per operation. It is missing if a node is killed.
     CpuPerOperationUs,
+    /// The CPU time of the node that led when the load began, per operation. It is missing if a node is killed.
     LeaderCpuPerOperationUs,
+    /// The CPU time of the leader's busiest thread, per operation. The report names that thread. It is missing if a
+    /// node is killed.
     BusiestThreadCpuPerOperationUs,
+    /// The CPU time of the load generators, per operation.
     GeneratorCpuPerOperationUs,
+    /// The syncs of all logs, per operation. It is missing for etcd, and if a node is killed.
     SyncsPerOperation,
+    /// The messages between the nodes, per operation. It is missing for etcd, and if a node is killed.
     MessagesPerOperation,
+    /// The bytes between the nodes, per operation. It is missing for etcd, and if a node is killed.
     BytesPerOperation,
+    /// The mean size of the UDP payloads between the nodes. etcd does not have it.
     DatagramBytes,
+    /// The disk output of all nodes, per operation. It is missing if a node is killed.
     DiskBytesPerOperation,
+    /// The disk output of all nodes, divided by the bytes of the values that were put. It needs a number as
+    /// `value_bytes`. It is missing if a node is killed.
     DiskBytesPerBytePut,
+    /// The resident memory of the surviving nodes at the end.
     MemoryBytes,
+    /// The operations that succeeded within the window.
     Operations,
+    /// The operations that failed, or that were due and did not start. Each counts in the latencies with `timeout_ms`.
     FailedOperations,
+    /// The busy share of the busiest machine's CPUs.
     BusyShare,
+    /// The connections that the load opened before its warm-up.
     Connections,
+    /// The failed writes that may have taken effect.
     UnknownOperations,
+    /// The share of the operations that took longer than `latency_bound_ms`, or failed.
     SlowShare,
+    /// `new_leaders` as a rate. etcd does not have it.
     NewLeadersPerHour,
+    /// In a simulation, the share of the window in which the engine's thread of the first leader was busy.
     EngineBusyShare,
+    /// With `storage = "backup"`, the size of a backup after the window, relative to a backup before the deletion.
     BackupShare,
+    /// With `storage = "install"`, the peak resident memory of a follower that installs a snapshot, relative to a plain
+    /// restart.
     InstallMemoryRatio,
+    /// The operations per second that began within the window, whatever their outcome.
     OfferedPerS,
+    /// The time to a new leader, from the event `election`. A simulation measures it to 1 ms.
     ElectionUs,
 }
 

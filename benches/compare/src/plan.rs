@@ -1,5 +1,5 @@
-//! A plan: the subjects to compare, the cases to measure them in, and what is expected. `docs/plans.md` explains every
-//! field.
+//! A plan: the subjects to compare, the cases to measure them in, and what is expected. `make reference` writes the doc comments of
+//! these types to `docs/reference/plans.md`, so they are written for the author of a plan.
 //!
 //! A file may abbreviate: [`expand`] writes out defaults, sweeps and short subjects. So the types here, which the
 //! results store too, describe exactly what is measured.
@@ -29,6 +29,8 @@ pub(crate) use self::case::Case;
 pub(crate) use self::cloud_regions::SOURCE as CLOUD_REGIONS_SOURCE;
 pub(crate) use self::own_load::{Kubernetes, Ranges, Storage};
 pub(crate) use self::paper::{Paper, Published, PublishedFigure, Verified};
+#[cfg(test)]
+pub(crate) use self::{cloud_regions::names as cloud_region_names, expand::PlanFile};
 use crate::estimate;
 use crate::figure::Figure;
 
@@ -37,103 +39,156 @@ const ROUNDS_MAX: usize = 1000;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Plan {
     /// The file that the plan was read from.
+    #[cfg_attr(test, schemars(skip))]
     pub path: PathBuf,
+    /// The heading of the report. By default it is the name of the file.
     pub question: String,
+    /// The description below the heading.
     pub method: String,
-    /// A remark that is shown with the results.
+    /// A note below the plots.
     pub remark: String,
-    /// The subjects, without the control.
+    /// The systems to compare. A plan needs at least one subject. A subject that is only a string is an engine.
     pub subjects: Vec<Subject>,
-    /// The name of the subject that the others are compared with.
+    /// The name of the subject that the others are compared with. By default it is the first subject. The baseline also
+    /// runs a second time, as "NAME again", and this A/A comparison shows the noise.
     pub baseline: String,
-    /// Whether the A/A control, which is the second run of the baseline, is left out.
+    /// Whether the second run of the baseline is left out. This saves time, but the verdicts then rest on the intervals
+    /// alone. A simulation always leaves it out.
     pub baseline_once: bool,
-    /// Engines that share everything but their protocols, as the built-in engines do.
+    /// Engines that share everything but their protocols, as those of the engine kit do. The report may then name the
+    /// protocol as the cause of a difference, as it does among the built-in engines.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub same_but_protocol: Vec<String>,
+    /// The number of rounds, from 1 to 1,000. By default it is 5, or the number that `primary` needs. An interval needs
+    /// three rounds.
     pub rounds: Option<usize>,
     /// Whether all subjects run at the same time. Use this only for light loads, whose times come from timers and
     /// links.
     pub concurrent: bool,
-    /// The figures to report. Each figure gets a plot and a table.
+    /// The figures that get a plot and a table. By default they suit the primary case: the throughput, p50 and p99, or
+    /// with faults the pause and p99.
     pub figures: Vec<Figure>,
+    /// The figure and the case with which the report opens.
     pub primary: Primary,
+    /// A plot of one figure against another, along a sweep.
     pub tradeoff: Option<Tradeoff>,
-    /// The cases, with those that are [derived](regions) from them.
+    /// The clusters and loads in which the subjects are measured. Without cases, `defaults` is the only case.
     pub cases: Vec<Case>,
+    /// Claims that the report confirms or refutes.
     pub predictions: Vec<Claim>,
+    /// Published figures, which the report shows beside the measured figures.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub paper: Option<Paper>,
 }
 
-/// A system with its settings.
+/// A subject is an engine with its settings, another program, etcd or ZooKeeper.
+///
+/// etcd always gets its load over gRPC. It cannot be measured in cases with `leader`, `links`, `regions` or `backlog`,
+/// and has only the events `kill`, `kill-leader`, `power-off-leader`, `restart`, `pause` and `heal`. The gRPC client
+/// does not repeat a write that it has sent, and the native client does. So to compare latencies with etcd's during an
+/// event, set `protocol = "etcd"`.
+///
+/// ZooKeeper gets only puts and gets, and runs only on the machine of `compare`. To warm its JVM, a case needs at least
+/// 500,000 `aged_puts`, and a new cluster gets the loads of its cases for 60 s. The case can have no events, links,
+/// `leader`, `watchers` or `load_flags`. A point fails unless ZooKeeper's own counters show that a majority has synced
+/// the puts.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Subject {
+    /// The name in the report. By default it is the engine.
     pub name: String,
-    /// An engine of the program, `etcd` or `zookeeper`.
+    /// The engine, which every subject needs: `raft`, `paxos`, `quepaxa`, another engine of the program such as
+    /// `raft-rs`, `omni` or `fixed`, or `etcd` or `zookeeper`.
     pub engine: String,
+    /// The path of the nodes' program, which takes the flags of `kv-service`, or the path of etcd. By default it is
+    /// `kv-engines`, or for etcd `target/etcd/etcd`, which `scripts/get-etcd` fetches.
     pub program: Option<PathBuf>,
-    /// The program of the load generator, if the default program cannot talk to this subject.
+    /// The path of the program whose `bench` generates the load, by default `kv-engines`. Set it for a build whose
+    /// native protocol differs from the current one. A simulation refuses it.
     pub generator: Option<PathBuf>,
+    /// Engine options, such as `{ inflight-messages-max = 1 }`. An option that the engine does not use is an error.
     pub options: BTreeMap<String, OptionValueReply>,
+    /// Flags of every node, such as `["--store=memory"]`. For ZooKeeper they are lines of `zoo.cfg`.
     pub flags: Vec<String>,
-    /// The protocol of the load, in place of the case's protocol.
+    /// The client protocol, in place of the case's protocol.
     pub protocol: Option<ClientApi>,
 }
 
 /// The figure and the case that the summary shows.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Primary {
+    /// The figure of the opening table. By default it is the plan's first figure.
     figure: Option<Figure>,
+    /// The case of the sentences below the opening table. By default it is the last case.
     case: Option<String>,
-    /// The ratio that must be detected; above 1.
+    /// The ratio that must be detected, above 1. With `effect` and `deviation`, the plan gets enough rounds to detect
+    /// that ratio with a power of 80 %.
     effect: Option<f64>,
-    /// The assumed standard deviation of the logarithm of one round's ratio.
+    /// The assumed standard deviation of the logarithm of one round's ratio, above 0.
     deviation: Option<f64>,
 }
 
 /// A plot of one figure against another. Each point of a subject comes from two cases with the same swept value.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Tradeoff {
+    /// The figure on the x axis.
     pub x: SweptFigure,
+    /// The figure on the y axis.
     pub y: SweptFigure,
 }
 
 /// A figure in the cases of one series of a sweep.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct SweptFigure {
+    /// The figure to plot.
     pub figure: Figure,
+    /// The name of the case that was swept, if it has a name.
     #[serde(default)]
     pub series: String,
 }
 
-/// A prediction, which holds if all its checks hold.
+/// A prediction is confirmed if the intervals of all its checks are within their bounds, and refuted if one interval is
+/// wholly outside.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Prediction"))]
 pub(crate) struct Claim {
+    /// The claim, as the report prints it.
     pub text: String,
     /// The source of the prediction, or the reason for it.
     #[serde(default)]
     pub basis: String,
+    /// A link to the source.
     pub url: Option<String>,
+    /// The checks. A prediction needs at least one.
     pub checks: Vec<Check>,
 }
 
-/// Inclusive bounds for a figure, or with `over` for a ratio.
+/// A check has inclusive bounds for a figure, or with `over` for a ratio. It needs `min` or `max`. The bounds of a
+/// maximum, such as `pause_us`, hold for every round.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Check {
+    /// The figure to check.
     pub figure: Figure,
-    /// Subject and case.
+    /// The names of a subject and a case.
     pub of: (String, String),
+    /// A second subject and case, whose figure is the divisor of the ratio.
     pub over: Option<(String, String)>,
+    /// The lower bound, in the unit of the figure.
     pub min: Option<f64>,
+    /// The upper bound, in the unit of the figure.
     pub max: Option<f64>,
 }
 

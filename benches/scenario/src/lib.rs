@@ -55,6 +55,7 @@ pub struct Scenario {
 /// A protocol of clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub enum ClientApi {
     /// The protocol of the Rust client.
     Native,
@@ -95,13 +96,15 @@ pub enum Route {
     Spread,
 }
 
-/// Puts that the leader receives just before the load, so that followers lag when the event happens.
+/// Puts that the leader receives just before the load, so that followers lag when the event happens. The case needs an
+/// event, and should set `warmup_ms = 0`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Backlog {
-    /// The number of puts that are acknowledged before the load begins. Each put is one entry.
+    /// The number of puts that are acknowledged before the load begins, from 1 to 100,000. Each put is one entry.
     pub puts: usize,
-    /// The size of each value.
+    /// The size of each value, at most 1 MiB.
     pub value_bytes: usize,
     /// A follower that is down during the puts. The load begins as soon as this follower hears the leader again.
     pub absent: Option<u64>,
@@ -114,15 +117,17 @@ impl Backlog {
     pub const IN_FLIGHT: usize = 2;
 }
 
-/// Entries that the leader has sent, and that no node knows to be committed.
+/// Entries that the leader has sent, and that no node knows to be committed. Once the nodes have them, node 1 is
+/// killed, and node 2 campaigns. The case needs at least 3 nodes and `leader = 1`, and has no events and no backlog.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct OpenTail {
-    /// The number of entries.
+    /// The number of entries, at most 16,384.
     pub entries: u64,
-    /// The number of puts in the transaction of each entry.
+    /// The number of puts in the transaction of each entry, from 1 to 16.
     pub puts_per_entry: u64,
-    /// The followers that receive none of the entries.
+    /// The followers that receive none of the entries. Node 2 cannot be among them.
     #[serde(default)]
     pub missed_by: Vec<u64>,
 }

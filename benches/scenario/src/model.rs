@@ -1,4 +1,4 @@
-//! The cost model of a simulation. `compare --fit` measures it, and `docs/simulation.md` explains each field.
+//! The cost model of a simulation. `compare --fit` measures it, and `docs/reference/plans.md` lists its fields.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,28 +10,30 @@ const TIME_MAX: u64 = 100_000_000;
 /// What the steps of a node and of its clients cost on one kind of machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct CostModel {
     /// The machine on which the model was fitted.
     pub machine: String,
     /// The time of the engine's thread for sending or receiving a message.
     pub message_ns: u64,
-    /// Its further time for each KiB of a message.
+    /// The further time of the engine's thread for each KiB of a message.
     pub message_kibibyte_ns: u64,
-    /// Its time for a write to the log.
+    /// The time of the engine's thread for a write to the log.
     pub write_ns: u64,
-    /// Its further time for each record of a write.
+    /// The further time of the engine's thread for each record of a write.
     pub record_ns: u64,
     /// The time of the applier for a change of a key.
     pub change_ns: u64,
     /// The distribution of the time of a sync: shares in permille that ascend from 0 to 1000, each with its quantile.
+    /// The times include the handover between the threads.
     pub sync_us: Vec<[u64; 2]>,
     /// The further time of a sync for each KiB.
     pub sync_kibibyte_ns: u64,
     /// The delay of every link, beyond that of the plan.
     pub link_us: u64,
-    /// The same if the plan has links, for which a real run needs its relay.
+    /// The delay of every link in place of `link_us` if the case has links, for which a real run needs its relay.
     pub relayed_link_us: u64,
-    /// The number of threads that serve the clients of a node.
+    /// The number of threads that serve the clients of a node, from 1 to 1,024.
     pub client_threads: u64,
     /// The costs of a request.
     pub clients: ProtocolCosts,
@@ -40,24 +42,26 @@ pub struct CostModel {
 /// The costs of a request in each protocol.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ProtocolCosts {
-    /// The protocol of the Rust client.
+    /// The costs in the protocol of the Rust client.
     pub native: ClientCosts,
-    /// HTTP.
+    /// The costs over HTTP.
     pub http: ClientCosts,
-    /// etcd's API.
+    /// The costs in etcd's API.
     pub etcd: ClientCosts,
 }
 
 /// The costs of a request, apart from its replication.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ClientCosts {
-    /// The time from the client to an idle node and back, without the next field.
+    /// The time from the client to an idle node and back, without `request_ns`. It is at least 2.
     pub round_trip_us: u64,
     /// The time of a thread that serves clients, if each client has its own connection.
     pub request_ns: u64,
-    /// The same if the clients share connections.
+    /// The time of a thread that serves clients, if the clients share connections.
     pub shared_request_ns: u64,
 }
 

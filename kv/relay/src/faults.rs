@@ -60,6 +60,7 @@ fn in_ms(micros: u64) -> String {
 /// A share of packets, in thousandths; written `5%` or `0.1%`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(inline))]
 pub struct Share {
     permille: u16,
 }
@@ -97,26 +98,27 @@ impl FromStr for Share {
     }
 }
 
-/// The faults of one link. The default has no faults.
+/// The faults of one direction of a link. By default a link has no faults.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(default))]
 pub struct Faults {
     /// The delay of every packet, in microseconds, at most 60 s.
     pub delay_us: u64,
-    /// The mean of an additional, exponentially distributed delay, in microseconds, at most 60 s.
+    /// The mean of an additional, exponentially distributed delay, in microseconds, at most 60 s. It reorders packets.
     pub jitter_us: u64,
     /// The maximum of an additional, uniformly distributed delay, in microseconds, at most 60 s.
     #[serde(default)]
     pub uniform_jitter_us: u64,
-    /// The share of packets that is lost.
+    /// The share of packets that is lost, such as `"5%"` or `"0.1%"`.
     pub loss: Share,
     /// The share of packets that arrives twice.
     pub duplicate: Share,
-    /// The share of packets that is held back, so that later packets overtake them.
+    /// The share of packets that is held back for 5 ms, so that later packets overtake them.
     pub reorder: Share,
     /// The rate limit in bytes per second, at least 1,000. Zero means no limit.
     pub rate_bytes_per_s: u64,
-    /// The capacity of the queue for packets that exceed the rate limit, from 1,500 bytes to 16 MiB. The default is 256
-    /// KiB.
+    /// The capacity of the queue for packets that exceed the rate limit, from 1,500 bytes to 16 MiB. Further packets
+    /// are lost.
     pub queue_bytes: u64,
     /// Whether the link drops all packets, including the packets in transit.
     pub cut: bool,

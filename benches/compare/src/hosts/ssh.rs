@@ -20,17 +20,24 @@ const SSH_OPTIONS: [&str; 3] = ["-oBatchMode=yes", "-oConnectTimeout=10", "-oSer
 /// The file of `--hosts`. A host is a destination of `ssh`, such as `user@name`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct HostsFile {
+    /// The hosts of nodes 1, 2, 3 and so on. If there are more nodes than hosts, the nodes take the hosts in turn.
     nodes: Vec<String>,
-    /// The hosts of the load generators. Each entry starts one generator.
+    /// A host for each load generator. A generator has one thread, so list a host twice to run two. The generators
+    /// share the clients or the rate, and each has its own share of the keys. By default one generator runs on the host
+    /// of the node that gets the load.
     #[serde(default)]
     load: Vec<String>,
-    /// The address of a host's nodes, if it is not the address at which `ssh` reaches the host.
+    /// The IP address of each host's nodes, such as `{ "ada@a.example" = "10.0.0.1" }`. By default it is the address at
+    /// which `sshd` accepts the connection.
     #[serde(default)]
     addresses: BTreeMap<String, IpAddr>,
-    /// The directory for programs and data on every host: absolute, or relative to the home directory.
+    /// The directory for programs and data on every host: absolute, or relative to the home directory. It decides which
+    /// disk is measured.
     #[serde(default = "default_directory")]
     directory: String,
+    /// Flags of `ssh`, such as `["-i", "key"]`.
     #[serde(default)]
     ssh_flags: Vec<String>,
 }

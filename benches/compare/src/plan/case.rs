@@ -29,86 +29,139 @@ const MTU_BYTES_MIN: u16 = 1280;
 /// The maximum length of an open tail.
 const TAIL_ENTRIES_MAX: u64 = 16_384;
 
-/// Unless `leader` is set, the fields that name nodes number them from the elected leader, which is 1.
+/// A case is a cluster with its load and its faults. The nodes elect a leader, and the case numbers the nodes from that
+/// leader, which is 1. If the case sets `leader`, the numbers are the ids of the nodes.
+///
+/// A point fails if a check of the responses fails, if its clients or its rate differ from the plan's, if a node exits,
+/// or if leadership moves without an event or `leader_may_move`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Case {
+    /// The name in the report. Each case needs its own name.
     pub name: String,
+    /// The position of the case on the x axis of a plot. `sweep` sets it; set it yourself if several settings must
+    /// change together.
     pub swept: Option<Swept>,
     /// Set if the case only reports the clients of one region of another case.
+    #[cfg_attr(test, schemars(skip))]
     pub derived: Option<Derived>,
-    /// The names of the subjects that are not measured in this case.
+    /// The names of the subjects that are not measured in this case, for example because an engine refuses the case's
+    /// flags. The baseline cannot be left out.
     pub without: Vec<String>,
 
+    /// The number of nodes: 1 to 9, and in a simulation up to 32. With `regions`, the default is the number of their
+    /// nodes.
     pub nodes: u64,
-    /// The node that must lead.
+    /// The node that must lead. By default the elected node leads.
     pub leader: Option<u64>,
-    /// Whether leadership may move without an event. Otherwise such a move fails the point.
+    /// Whether leadership may move without an event. The engines replace a slow leader by themselves; to keep the
+    /// leader, switch the option `replace-slow-leader` off.
     pub leader_may_move: bool,
-    /// Engine options of all nodes. Each engine gets the options that it accepts, and runs without the others.
+    /// Engine options of all nodes. Each engine gets the options that it has, and a subject's options override them.
     pub options: BTreeMap<String, OptionValueReply>,
-    /// The flags of all nodes except etcd's. Further flags can be set by engine and by node id.
+    /// Flags of all nodes except etcd's, such as `["--reads=lease"]`.
     pub flags: Vec<String>,
+    /// Further flags by engine, such as `{ etcd = ["--election-timeout=500"] }`.
     pub engine_flags: BTreeMap<String, Vec<String>>,
+    /// Further flags by node id, such as `{ 3 = ["--log-delay-ms=20"] }`.
     pub node_flags: BTreeMap<String, Vec<String>>,
+    /// The regions of the nodes. A list of names, such as `["us-east-1", "eu-west-1", "ap-northeast-1"]`, gives each of
+    /// these regions of AWS one node, with measured round trips.
     pub regions: Vec<Region>,
-    /// The link faults, applied in order after the delays of the regions.
+    /// Emulated links. The items apply in order, after the delays of the regions. By default the nodes use the real
+    /// network.
     pub links: Vec<LinkFaults>,
-    /// The bytes per second that each founder can send to all other founders together.
+    /// What each node can send to all its peers together, as through one network card; at least 1,000. Incoming traffic
+    /// and clients are not limited. The case cannot have the event `promote`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node_rate_bytes_per_s: Option<u64>,
-    /// The MTU of the network of the nodes and the clients. If unset, they use the machine's network.
+    /// The MTU of the network of nodes and clients, at least 1,280. By default it is the machine's, which is 65,536 on
+    /// loopback. The nodes then run in a network namespace, which needs `unshare`, `ip` and user namespaces, but no
+    /// root; otherwise the case is left out. The case cannot have emulated links, `open_tail`, `ranges`, `kubernetes`
+    /// or `storage`. A simulation refuses it.
     pub mtu_bytes: Option<u16>,
-    /// The number of puts to random keys that the store receives before the load.
+    /// The number of puts that age the store before the load, at most 1,000,000,000. They go to the case's `keys` in
+    /// random order, with its `value_bytes`. etcd is not asked to compact. Unless the case has faults, a cluster is
+    /// aged once, serves all rounds, and is paused between them. Consecutive cases share that cluster if they differ
+    /// only in `name`, `clients`, `connections`, `reads_percent`, `warmup_ms` and `window_ms`. With emulated links, set
+    /// `leader`. A simulation refuses it.
     pub aged_puts: u64,
 
+    /// The client protocol of the load.
     pub protocol: ClientApi,
-    /// The node that receives the load. If unset, the load goes to the leader, and moves on if that node fails.
+    /// The node that gets the load. The clients stay at this node. By default the load goes to the leader, and to
+    /// another node if the leader fails.
     pub client: Option<u64>,
-    /// Whether the load goes to all nodes.
+    /// Whether all nodes get the load. The clients then do not follow the leader. It excludes `client`.
     pub spread: bool,
-    /// The clients of a closed loop, or with `rate_per_s` of an open loop. Watchers replace both fields.
+    /// The number of clients: by default 64, or 1 with `ranges`, `kubernetes` or `storage`. In a closed loop, each
+    /// client has one operation in flight.
     pub clients: Option<u64>,
+    /// The operations per second of an open loop, in place of the closed loop. Latency counts from when an operation
+    /// was due. The `clients` take the operations in turn, and do not wait for their earlier operations. An HTTP client
+    /// opens a further connection while its others are busy.
     pub rate_per_s: Option<u64>,
+    /// The number of watchers of one key with one writer, in place of `clients` and `rate_per_s`. An operation is an
+    /// event that reaches a watcher. It needs `protocol = "etcd"`. A simulation refuses it.
     pub watchers: Option<u64>,
-    /// The number of connections that the clients or the watchers share. If unset, each has its own.
+    /// The number of connections that the clients or the watchers share. By default each has its own.
     pub connections: Option<u64>,
-    /// The next six fields are values of the flags of `kv-service bench`, which checks them.
+    /// The arrivals of an open loop: `even`, which is the default, or `poisson`.
     pub arrivals: Option<String>,
+    /// A YCSB workload, `a` to `f`. By default the load has only puts.
     pub workload: Option<String>,
+    /// The share of gets in percent, in place of a workload. By default it is 0.
     pub reads_percent: Option<u64>,
+    /// The distribution of the keys: `uniform`, `zipfian`, `zipfian:0.5`, `sequential`, `hot:20:80` or `latest`. By
+    /// default it is the workload's, or else `uniform`.
     pub distribution: Option<String>,
+    /// The consistency of reads: `linearizable`, which is the default, `lease` or `stale`. Stale reads switch the
+    /// checks off.
     pub consistency: Option<String>,
+    /// The size of the values: a number, a range such as `"64..1024"`, or `"zipfian:64..4096"`. By default it is 256.
+    /// With `ranges`, `kubernetes` or `storage` it is a number from 16 to 8,192.
     pub value_bytes: Option<Scalar>,
+    /// The number of keys. A load with reads writes them first; a load with only puts does not.
     pub keys: u64,
-    /// The number of keys whose operations are checked for linearizability.
+    /// The number of keys whose history is checked for linearizability, at most 1,000.
     pub history_keys: u64,
     /// The time after which an operation fails.
     pub timeout_ms: u64,
     /// The latency above which an operation counts for the figure `slow_share`.
     pub latency_bound_ms: Option<u64>,
-    /// Further flags of `kv-service bench`.
+    /// Further flags of `kv-service bench`, such as `["--window=4"]`.
     pub load_flags: Vec<String>,
-    /// The time for which the nodes run with their links and without a load, before the warm-up.
+    /// The time for which the nodes run without a load once their links are set, for example to measure their round
+    /// trips and to move the leadership; at most an hour. It costs a simulation much less than a longer warm-up.
     pub idle_ms: u64,
+    /// The time under load before the measurement, at most an hour.
     pub warmup_ms: u64,
+    /// The measured time: at most an hour, and in a simulation a day.
     pub window_ms: u64,
-    /// The loads that replace `kv-service bench`. At most one of them is set.
+    /// A load of ranges, in place of `kv-service bench`.
     pub ranges: Option<Ranges>,
+    /// A load of requests to a kube-apiserver, in place of `kv-service bench`.
     pub kubernetes: Option<Kubernetes>,
+    /// One piece of work for the storage, in place of `kv-service bench`.
     pub storage: Option<Storage>,
-    /// Whether the keys of `ranges` or `storage` are written in random order, and their length if they are padded.
+    /// Whether the keys of `ranges` or `storage` are written in random order instead of key order.
     pub random_order: bool,
+    /// The length to which the keys of `ranges` or `storage` are padded, at most 2,048.
     pub key_bytes: usize,
 
+    /// Puts that make followers lag before the event.
     pub backlog: Option<Backlog>,
+    /// A fault or a change during the window. Use at least 50 writes per second, so that the load has no pauses of its
+    /// own, and let the window last well beyond the recovery.
     pub event: Option<Event>,
     /// The time of the event, counted from the start of the window.
     pub event_at_ms: u64,
-    /// Further events.
+    /// Several events, each with its time. Faults overlap, and last until a `heal`.
     pub timeline: Vec<TimedEvent>,
+    /// Faults that hit random nodes at random times, of at most 64 kinds.
     pub random_faults: Vec<RandomFaults>,
-    /// Measures an election instead of a load.
+    /// An election with open entries, in place of a load.
     pub open_tail: Option<OpenTail>,
 }
 
@@ -167,11 +220,13 @@ impl Default for Case {
     }
 }
 
-/// The place of a case in a sweep.
+/// The position of a case in a sweep.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Swept {
-    /// The name of the case that was swept, which may be empty.
+    /// The name of the case that was swept, which may be empty. Consecutive cases with the same series share a plot.
     pub series: String,
+    /// The label of the x axis.
     pub parameter: String,
     /// The parameter's value, if it is a number.
     pub value: Option<f64>,
@@ -179,6 +234,7 @@ pub(crate) struct Swept {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub(crate) enum Scalar {
     Number(u64),
     Text(String),

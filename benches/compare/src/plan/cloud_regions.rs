@@ -26,6 +26,12 @@ const ROUND_TRIPS_MS: [(&str, &[f64]); 17] = [
     ("ap-northeast-1", &[152.4, 155.5, 111.7, 100.9, 154.8, 267.9, 204.4, 209.2, 243.6, 243.9, 265.3, 233.1, 171.0, 136.7, 77.0, 104.1, 0.1]),
 ];
 
+/// Returns the names of all regions.
+#[cfg(test)]
+pub(crate) fn names() -> impl Iterator<Item = &'static str> {
+    ROUND_TRIPS_MS.into_iter().map(|(name, _)| name)
+}
+
 /// Returns the round trips from one region to each of these regions.
 ///
 /// # Errors

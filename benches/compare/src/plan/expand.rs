@@ -15,6 +15,26 @@ use toml::{Table, Value};
 use super::case::Swept;
 use super::cloud_regions;
 
+/// A plan is a TOML file that says what to compare. Only `subjects` is required.
+// This type exists only for the reference, to describe the fields that `expand` removes.
+#[cfg(test)]
+#[derive(schemars::JsonSchema)]
+#[schemars(rename = "Plan")]
+#[allow(dead_code)]
+pub(crate) struct PlanFile {
+    #[schemars(flatten)]
+    plan: super::Plan,
+    /// The fields that a case lacks. A case's field replaces the default as a whole, also if it is a list or a table.
+    defaults: Option<super::Case>,
+    /// Repeats every case for each value of one parameter: a field of a case, as in `{ nodes = [3, 5, 7] }`; an option,
+    /// as in `{ options.inflight-messages-max = [1, 16] }`; a flag of the nodes, as in
+    /// `{ --election-timeout-ms = [150, 500] }`; or a field within a list, as in
+    /// `{ links.0.faults.delay_us = [0, 1000] }`. A swept case has a name such as `nodes = 5`, or
+    /// `at a follower, nodes = 5` if the original has a name. A number becomes the x axis of the plots. A sweep of
+    /// `clients` or `rate_per_s` also gives the curves of p50 and p99 against the achieved throughput.
+    sweep: Option<serde_json::Map<String, serde_json::Value>>,
+}
+
 pub(super) fn expand(mut plan: Table) -> Result<Table, BoxError> {
     for subject in plan.get_mut("subjects").and_then(Value::as_array_mut).into_iter().flatten() {
         if subject.is_str() {

@@ -11,43 +11,55 @@ use crate::figure::Figure;
 
 const VALUE_BYTES_DEFAULT: usize = 256;
 
-/// The ranges that read the keys of a case.
+/// Ranges read the keys of a case. Each range must have exactly the expected items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) enum Ranges {
-    /// All keys, in pages.
+    /// An operation reads the next 500 keys of a prefix, as a kube-apiserver does. The window ends with a complete
+    /// pass.
     Pages,
-    /// The same, at a revision after which some keys were overwritten.
+    /// An operation reads the next 500 keys at a revision after which every hundredth key was overwritten.
     OlderPages,
-    /// The first key, with the count of all keys.
+    /// An operation reads the prefix with `limit=1`, which also counts its keys.
     First,
-    /// All keys in one response.
+    /// An operation reads the whole prefix in one response.
     All,
 }
 
-/// The requests that a kube-apiserver gets.
+/// The requests go to `target/kubernetes/bin/kube-apiserver`, which `scripts/get-kubernetes` fetches. It is given the
+/// endpoints of all nodes, and its CPU time and memory are not counted. Each list must have exactly the expected items,
+/// and the watch must report exactly the acknowledged writes, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) enum Kubernetes {
+    /// An operation creates a ConfigMap, while one watch follows the writes.
     Create,
+    /// An operation replaces one of `keys` ConfigMaps, while one watch follows the writes.
     Update,
-    /// Lists that the apiserver serves from its watch cache.
+    /// An operation lists `keys` ConfigMaps in pages of 500. The apiserver serves them from its watch cache, and asks
+    /// the store only for its revision.
     List,
-    /// Lists that the apiserver reads from the store.
+    /// An operation lists `keys` Secrets. Their watch cache is off, so each page is a range in the store.
     ListUncached,
 }
 
-/// One piece of work for the storage, after the keys of the case were written.
+/// The case writes its keys, and then measures one piece of work. Each case gets a cluster of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) enum Storage {
-    /// Watches of single keys catch up with the whole history.
+    /// 200 watches of single keys catch up with the whole history, on a new connection. Set `window_ms = 1` and
+    /// `warmup_ms = 0` to do that once. The figure is `cpu_per_operation_us`.
     ResumeWatches,
-    /// A backup is taken before all keys are deleted and compacted, and after the window.
+    /// All keys are deleted and compacted, and `window_ms` pass. The figure is `backup_share`.
     Backup,
-    /// Puts continue during a defragmentation.
+    /// Every second key is replaced and compacted. Then `clients` put values during a defragmentation. The figure is
+    /// `max_us`, and `change_us` is the duration.
     Defragment,
-    /// A follower restarts, once with and once without the need for a snapshot.
+    /// A follower is killed and restarted twice, and needs a snapshot the second time. It needs at least 3 nodes. The
+    /// figure is `install_memory_ratio`.
     Install,
 }
 

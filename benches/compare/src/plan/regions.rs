@@ -13,13 +13,27 @@ use super::{Case, cloud_regions};
 /// The longest round trip, which is twice the longest delay of the relay.
 const ROUND_TRIP_MS_MAX: f64 = 120_000.0;
 
+/// A region is a group of nodes with given round trips to the other regions. Every node belongs to one region.
+///
+/// Each region with clients gets the whole `rate_per_s`, `clients` and `connections` of the case, and its own share of
+/// the keys. All regions run at once. The clients of a region use the leader if it is in their region at the start, and
+/// otherwise the region's first node. With `client` or `spread` there is only one load.
+///
+/// The case itself has the figures of all clients together. The figures of a region appear as a further case, such as
+/// `clients in Tokyo` or `leases, clients in Tokyo`, which `primary` and predictions can name.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Region {
+    /// The name in the report.
     pub name: String,
+    /// The nodes of the region, at least one.
     pub nodes: Vec<u64>,
-    /// The round trip to each region of the case, in their order, including this region.
+    /// The round trip to each region of the case, in their order, including this region. Each direction gets half of
+    /// it. If all names are regions of AWS, the default is their measured round trips.
+    #[cfg_attr(test, schemars(default))]
     pub round_trips_ms: Vec<f64>,
+    /// Whether the region has clients.
     #[serde(default = "is_true")]
     pub has_clients: bool,
 }

@@ -42,19 +42,11 @@ fn every_plan_of_the_project_has_a_question_a_method_and_sources() {
 }
 
 #[test]
-fn the_guide_has_only_valid_plans_and_names_every_field_and_figure() {
+fn the_guide_has_only_valid_plans() {
     let guide = fs::read_to_string(root().join("docs/plans.md")).unwrap();
     let blocks = guide.split("```toml\n").skip(1).map(|block| block.split("```").next().unwrap());
     let plans: Vec<Plan> = blocks.filter(|block| !block.starts_with("# hosts.toml")).map(parse).collect();
-    let (plan, subject, case) = (&plans[0], &plans[0].subjects[0], &plans[0].cases[0]);
-    let objects = [serde_json::json!(plan), serde_json::json!(subject), serde_json::json!(case)];
-    let fields = objects.iter().flat_map(|object| object.as_object().unwrap().keys().cloned());
-    // The error for an unknown figure lists all figures.
-    let error = serde_json::from_str::<Figure>("\"mean_us \"").unwrap_err().to_string();
-    let figures = error.split('`').skip(3).step_by(2).map(str::to_owned);
-    for name in fields.chain(figures).filter(|name| !["path", "swept", "derived"].contains(&name.as_str())) {
-        assert!(guide.contains(&format!("`{name}`")), "docs/plans.md does not explain {name}");
-    }
+    assert!(!plans.is_empty(), "docs/plans.md has no plan");
 }
 
 #[test]
