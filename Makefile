@@ -78,7 +78,7 @@ PURE = $(addprefix quorate-,consensus-api engine-core engine-raft engine-multipa
 # The packages of the library.
 LIBRARY = quorate $(filter quorate-%,$(PURE)) quorate-metrics quorate-storage-rocks quorate-transport-quic
 
-.PHONY: help demo diagram playground cluster test test-long check lint portability semver advisories mutants bench compare compare-etcd simulate papers fit site sim soak soak-long overload test-service-levels schemathesis switch deps
+.PHONY: help demo diagram playground cluster test test-long check lint portability semver advisories mutants bench compare compare-etcd simulate papers fit site reference sim soak soak-long overload test-service-levels schemathesis switch deps
 
 define HELP
 Start here:
@@ -130,6 +130,7 @@ Other checks, and releases:
   make deb               build a Debian package in target/debian; needs cargo-deb
   make dist              build a release in target/packages; needs cargo-deb
   make test-dist         install and use that release; needs root [STEPS='programs chart crates']
+  make reference         generate docs/reference and the schemas of the OpenAPI document from the code
   make record-release    store the formats of this version, for the tests of later versions
 endef
 
@@ -330,6 +331,10 @@ site: deps
 	$(BUILD) --bin compare
 	$(RUSTDOC)
 	scripts/build-site target/debug/compare target/doc
+
+# testing/reference/src/lib.rs. Without the variable, the same tests fail if a file is stale.
+reference: deps
+	UPDATE_GOLDENFILES=1 $(CARGO) test --test reference --bin compare reference_
 
 # It does not wait for a quiet machine, because `make cluster` may still be running.
 switch: deps

@@ -51,7 +51,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the requests at {{ $labels.instance }} fail"
-          description: Find the outcome on the dashboard; docs/metrics.md has the remedy for each.
+          description: Find the outcome on the dashboard; docs/reference/metrics.md has the remedy for each.
 
       - alert: QuorateSlowRequests
         expr: >-

@@ -201,7 +201,7 @@ fn configures_a_node(matches: &ArgMatches) -> bool {
 
 /// Builds the parser. Unlike at the prompt, where the connection is fixed, each command also has the flags of a
 /// [`Connection`].
-fn parser() -> clap::Command {
+pub fn parser() -> clap::Command {
     let program = Cli::command().mut_subcommands(|command| match ClientCommand::has_subcommand(command.get_name()) {
         true => Connection::augment_args(command),
         false => command,

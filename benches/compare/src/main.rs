@@ -21,6 +21,8 @@ mod measure;
 mod plan;
 mod pods;
 mod programs;
+#[cfg(test)]
+mod reference_pages;
 mod report;
 mod results;
 mod run;

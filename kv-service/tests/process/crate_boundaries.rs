@@ -120,10 +120,11 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
             "local-cluster",
             "power-loss",
             "kv-relay",
+            "reference",
             "scenario",
             "shards",
         ],
-        &["rocksdb", "kv-service", "kv-cli", "kv-machine"],
+        &["rocksdb", "kv-service", "kv-cli", "kv-machine", "reference"],
     ),
     ("scenario", &["kv-relay"], &["rocksdb", "quinn", "simulator"]),
     (
@@ -202,7 +203,7 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
 /// The tests of every crate may depend on these crates.
 const FOR_ALL_TESTS: [&str; 2] = ["engine-core", "testkit"];
 /// May depend on every crate.
-const UNRESTRICTED: [&str; 5] = ["service-simulator", "benches", "fuzz-targets", "kv-engines", "soak"];
+const UNRESTRICTED: [&str; 6] = ["service-simulator", "benches", "fuzz-targets", "kv-engines", "reference", "soak"];
 
 /// Returns the name of a package without the prefix that the library's packages have.
 fn short(package: &str) -> &str {

@@ -99,12 +99,11 @@ async fn every_metric_is_documented_and_every_named_metric_exists() {
     let flags = ["--engine-option=local-reads-hold-ms=1", "--engine-option=local-reads-clock-skew-ms=1"];
     let cluster = Cluster::start_with("raft", 1, &flags).await;
     cluster.wait_for_status(1, "it reports its clock", |status| status.local_reads.is_some()).await;
-    let (text, page) = (scrape(&cluster, 1, CLASSIC), read("docs/metrics.md"));
+    let text = scrape(&cluster, 1, CLASSIC);
     let exported = names(&text);
-    let rows = page.lines().map(|line| line.split('|').map(str::trim).collect::<Vec<_>>());
-    let with_advice = rows.filter(|cells| cells.len() == 5 && !cells[3].is_empty());
-    assert_eq!(with_advice.flat_map(|cells| names(cells[1])).collect::<BTreeSet<_>>(), exported);
-    for file in [ALERTS, DASHBOARD, "docs/metrics.md", "docs/operations.md"] {
+    // The reference is generated from a service over a fake log.
+    assert_eq!(names(&read("docs/reference/metrics.md")), exported);
+    for file in [ALERTS, DASHBOARD, "docs/metrics.md", "docs/operations.md", "docs/reference/limits.md"] {
         // The package is no metric.
         let text = read(file).replace("quorate_*.deb", "");
         assert_eq!(&names(&text) - &exported, BTreeSet::new(), "{file}");

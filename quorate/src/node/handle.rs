@@ -108,7 +108,7 @@ impl<M> Node<M> {
     }
 
     /// Returns the metrics of the replica, the store and QUIC, in the text format 0.0.4 of Prometheus. They have the names
-    /// that `docs/metrics.md` explains.
+    /// that `docs/reference/metrics.md` explains.
     pub fn metrics(&self) -> String {
         let Shared { replica, link, store_counts, .. } = &*self.shared;
         let (status, counts, store, link) = (replica.status(), replica.counts(), store_counts(), link.metrics());
