@@ -200,3 +200,19 @@ async fn a_backup_has_the_database_although_a_snapshot_without_it_has_the_same_i
     assert_eq!(node.read(|notes| notes.query("select text from notes")).await.unwrap().unwrap(), "a");
     node.shutdown().await.unwrap();
 }
+
+#[test]
+fn nothing_is_written_after_a_command_has_rolled_the_transaction_back() {
+    use quorate::{Context, Database, DatabaseStateMachine};
+
+    let folder = tempfile::tempdir().unwrap();
+    let schema = "CREATE TABLE notes (id INTEGER PRIMARY KEY, text TEXT UNIQUE ON CONFLICT ROLLBACK)";
+    rusqlite::Connection::open(folder.path().join("notes.db")).unwrap().execute_batch(schema).unwrap();
+    let mut notes = Notes::open(folder.path()).unwrap();
+    notes.commit(&[]).unwrap();
+    let context = Context::new(Default::default(), Default::default(), 1);
+    let accepted = ["a", "a", "b"].map(|text| notes.apply(notes::Command::Add(text.into()), context).is_ok());
+    assert_eq!(accepted, [true, false, false]);
+    assert!(notes.commit(&[(b"applied", Some(b"3"))]).is_err());
+    assert!(notes.metadata().unwrap().is_empty());
+}

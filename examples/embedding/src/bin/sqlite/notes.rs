@@ -35,6 +35,16 @@ impl Notes {
     pub(crate) fn query(&self, sql: &str) -> rusqlite::Result<String> {
         self.db.query_row(&format!("SELECT coalesce(CAST(({sql}) AS TEXT), '')"), (), |row| row.get(0))
     }
+
+    /// A `ROLLBACK` also undoes the earlier commands of the transaction. Any further write would be committed at once, so a
+    /// restart would skip those commands, or repeat later commands.
+    fn check_transaction(&self) -> Result<(), BoxError> {
+        if self.db.is_autocommit() {
+            Err("a command has ended the transaction; use a SAVEPOINT instead".into())
+        } else {
+            Ok(())
+        }
+    }
 }
 
 impl DatabaseStateMachine for Notes {
@@ -49,6 +59,7 @@ impl DatabaseStateMachine for Notes {
     }
 
     fn apply(&mut self, command: Command, _: Context) -> Result<i64, BoxError> {
+        self.check_transaction()?;
         Ok(match command {
             Command::Add(text) => self.db.prepare_cached("INSERT INTO notes (text) VALUES (?)")?.insert([text])?,
             Command::Upgrade if self.db.column_exists(None, "notes", "size")? => 0,
@@ -63,6 +74,7 @@ impl DatabaseStateMachine for Notes {
 
 impl Database for Notes {
     fn commit(&mut self, metadata: &[(&[u8], Option<&[u8]>)]) -> Result<(), BoxError> {
+        self.check_transaction()?;
         for (key, value) in metadata {
             match value {
                 Some(value) => self.db.prepare_cached("REPLACE INTO quorate VALUES (?, ?)")?.execute([key, value])?,
