@@ -72,7 +72,11 @@ const LIMITS: [(Limit, &str, &str); 18] = [
     (Limit::Reads, "reads", "lower the load, or spread the reads over the nodes"),
     (Limit::Memory, "memory", "raise --memory-mb, or look for clients that read slowly"),
     (Limit::Connections, "connections", "close idle clients, or raise --connections-per-address or the file limit"),
-    (Limit::Requests, "requests", "spread the clients over the nodes, or raise --connections-per-address"),
+    (
+        Limit::Requests,
+        "requests",
+        "spread the clients over the nodes; for a limit per address, raise --connections-per-address",
+    ),
     (Limit::Watches, "watches", "spread the watches over the nodes, or watch prefixes"),
     (Limit::SlowClients, "slow_clients", "look for clients that do not read their responses"),
     (Limit::QuicConnections, "quic_connections", "look for hosts that flood the peers' UDP port"),
