@@ -125,6 +125,7 @@ Other checks, and releases:
   make test-etcd         install etcd and five of its clients, and test with them
   make schemathesis      test the HTTP API against its OpenAPI document [ENGINE=name]
   make test-variation    test, draw and compare a variation of Raft outside the repository
+  make test-new-engine   create, test and simulate a new engine outside the repository
   make test-features     test the library with each set of its features
   make pgo               build target/release/kv-service with profile-guided optimisation, as for packages
   make deb               build a Debian package in target/debian; needs cargo-deb
@@ -213,9 +214,12 @@ test-features: deps
 		$(CARGO) test --package quorate --no-default-features --features "$$features" --doc || exit; \
 	done
 
-.PHONY: test-variation test-embedding
+.PHONY: test-variation test-new-engine test-embedding
 test-variation: deps
 	scripts/test-variation
+
+test-new-engine:
+	scripts/test-new-engine
 
 test-embedding: deps
 	scripts/test-embedding
