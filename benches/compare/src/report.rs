@@ -47,7 +47,7 @@ const HOW_TO_READ: [&str; 6] = [
     "A figure is the geometric mean over the rounds, or the arithmetic mean if a round has a zero or the figure counts rare events. Brackets are 95 % \
      bootstrap intervals, which need three rounds. A figure that is a maximum in each round has its median and its \
      maximum over the rounds.",
-    "A ratio (×) is against the baseline in the same round. The baseline runs twice: this A/A comparison shows the \
+    "A ratio (×) is against the baseline in the same round. On real processes, the baseline runs twice: this A/A comparison shows the \
      noise. A subject is better or worse if its interval excludes 1, and its ratio is further from 1 than the A/A ratio. \
      If the baseline's two runs differ, the subject must differ from both. About one interval in twenty misses the true value.",
     "A subject did not recover if it did not serve steadily in the last 500 ms of the window. Its times then depend on \

@@ -112,7 +112,10 @@ impl<'a> Section<'a> {
             plan.subjects.iter().all(|it| it.program.is_some() || BUILT_IN_ENGINES.contains(&&*it.engine));
         let profile = if self.run.is_simulated() && !has_engines { " PROFILE=release" } else { "" };
         let Conditions { pods, placement, .. } = &self.run.conditions;
-        let flags = if pods.is_empty() { String::new() } else { format!(" FLAGS='{placement}'") };
+        let rounds = self.run.rounds.len();
+        let mut flags = if pods.is_empty() { Vec::new() } else { vec![placement.to_string()] };
+        flags.extend((rounds > 0 && rounds != plan.rounds()).then(|| format!("--rounds {rounds}")));
+        let flags = if flags.is_empty() { String::new() } else { format!(" FLAGS='{}'", flags.join(" ")) };
         document.command(&format!("make {target} PLAN={}{profile}{flags}", plan.path.display()));
     }
 }

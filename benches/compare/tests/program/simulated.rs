@@ -117,6 +117,7 @@ fn the_tutorial_finds_that_quepaxa_and_a_tuned_raft_pause_less_after_a_dead_host
     let plan = tutorial.split("```toml\n").nth(1).unwrap().split("```").next().unwrap();
     let workspace = Workspace::new(plan);
     assert!(said(workspace.simulate(1).output().unwrap(), true).contains("4 points, 0 failed"));
+    assert!(workspace.read("out/summary.md").contains("--rounds 1"), "the report's command repeats this very run");
     for (subject, is_short) in [("raft", false), ("paxos", false), ("quepaxa", true), ("tuned raft", true)] {
         let pause_us = figure(&workspace.experiment(), (subject, "default"), "pause_us");
         assert_eq!(pause_us < 250e3, is_short, "{subject}: {pause_us} µs");
