@@ -45,15 +45,18 @@ HOSTS ?=
 AGAINST ?=
 FLAGS ?=
 
-# The only steps that `make test-kubernetes`, `make test-pods` or `make test-dist` runs, separated by spaces; by default it runs all.
+# The only steps that `make check-release`, `make test-kubernetes`, `make test-pods` or `make test-dist` runs, separated by spaces; by
+# default it runs all.
 STEPS ?=
 # Programs that `make test-pods` tests instead of building them.
 KV_SERVICE ?=
 COMPARE ?=
 KV_ENGINES ?=
 
-# The git ref of the build that `make test-upgrade` runs beside this one; by default the commit that has recorded the latest release.
-PREVIOUS ?= $(shell git log -1 --diff-filter=A --format=%h -- 'testing/releases/*/raft.backup')
+# The git ref that `make test-upgrade`, `make test-pods` and `make semver` compare with; by default the latest release before this version.
+PREVIOUS ?= $(shell cat $$(printf '%s\n' $(sort $(wildcard testing/releases/[0-9]*) $(RELEASE)) | sort -V | grep -B1 -xF $(RELEASE) | head -n 1)/commit)
+# A kv-service of that ref, which is then not built.
+PREVIOUS_KV_SERVICE ?=
 # The git ref of a build with an earlier data format and protocol, whose data `make test-upgrade` imports.
 OTHER_FORMAT ?= cfc0396f
 
@@ -115,13 +118,14 @@ Scheduled checks (.ci/scheduled runs them all):
   make fuzz              fuzz each target; needs cargo-fuzz [MINUTES=10] [TARGET=name]
   make test-kubernetes   run Kubernetes' control plane on each engine [ENGINE=name] [STEPS=names]
   make test-pods         test the chart, Compose and compare in pods; needs root [ENGINE=name] [STEPS=names] [KV_SERVICE=path] [COMPARE=path] [KV_ENGINES=path]
-  make test-upgrade      roll this build into a cluster of the latest release, and back [PREVIOUS=git-ref]
+  make test-upgrade      upgrade the service and embedded programs from the previous release, and go back [PREVIOUS=git-ref]
   make test-service-levels  measure goodput under overload, and pauses; needs a quiet machine
   make test-embedding    build and test the SQLite example outside the repository, as the guide says
-  make semver            compare the library's API with that of the latest release [PREVIOUS=git-ref]
+  make semver            list the incompatible changes of the library's API since the previous release [PREVIOUS=git-ref]
   make advisories        list known vulnerabilities of dependencies
 
 Other checks, and releases:
+  make check-release     run every check of a release that has not passed on this commit; needs root [STEPS=targets]
   make test-etcd         install etcd and five of its clients, and test with them
   make schemathesis      test the HTTP API against its OpenAPI document [ENGINE=name]
   make test-variation    test, draw and compare a variation of Raft outside the repository
@@ -132,6 +136,7 @@ Other checks, and releases:
   make dist              build a release in target/packages; needs cargo-deb
   make test-dist         install and use that release; needs root [STEPS='programs chart crates']
   make reference         generate docs/reference and the schemas of the OpenAPI document from the code
+  make test-packages     run dist and then test-dist
   make record-release    store the formats of this version, for the tests of later versions
 endef
 
@@ -177,10 +182,7 @@ test-long: deps
 # This build comes first, because the previous build links its RocksDB.
 test-upgrade: deps
 	$(BUILD) --bin kv-service
-	previous=$${PREVIOUS_KV_SERVICE:-$$(scripts/build-previous $(PREVIOUS))} && \
-		PREVIOUS_KV_SERVICE=$$(realpath "$$previous") $(CARGO) test --test process -- --ignored upgrade::
-	other=$${OTHER_FORMAT_KV_SERVICE:-$$(scripts/build-previous $(OTHER_FORMAT))} && \
-		OTHER_FORMAT_KV_SERVICE=$$(realpath "$$other") $(CARGO) test --test process -- --ignored other_format::
+	scripts/test-upgrade '$(PREVIOUS)' '$(OTHER_FORMAT)'
 
 # `etcdctl check perf` judges speed, so these tests use the release build.
 test-etcd: deps
@@ -199,13 +201,14 @@ test-kubernetes: deps
 
 # testing/pods/README.md. All engines, unless one is chosen on the command line.
 test-pods: ENGINE = all
+test-pods: PODS_PREVIOUS = --previous '$(PREVIOUS)' --previous-kv-service "$(or $(PREVIOUS_KV_SERVICE),$$(scripts/build-previous $(PREVIOUS)))"
 test-pods: $(if $(KV_SERVICE),,deps)
 	scripts/get-kubernetes kube-scheduler kubelet kube-proxy kubectl coredns helm docker-compose
 	$(if $(KV_SERVICE),,$(BUILD_RELEASE) --bin kv-service)
 	$(if $(COMPARE),,$(if $(filter compare%,$(or $(STEPS),compare)),$(BUILD_RELEASE) --bin compare))
 	$(if $(KV_ENGINES),,$(if $(filter compare-shards compare-turns,$(or $(STEPS),compare-shards)),$(BUILD_RELEASE) --bin kv-engines))
 	testing/pods/run.py --engine $(ENGINE) $(KV_SERVICE:%=--kv-service '%') $(COMPARE:%=--compare '%') \
-		$(KV_ENGINES:%=--kv-engines '%') $(STEPS)
+		$(KV_ENGINES:%=--kv-engines '%') $(if $(filter upgrade,$(or $(STEPS),upgrade)),$(PODS_PREVIOUS)) $(STEPS)
 
 # The library with each set of features but the default set.
 .PHONY: test-features
@@ -225,7 +228,13 @@ test-embedding: deps
 	scripts/test-embedding
 
 # CONTRIBUTING.md has the steps of a release.
-.PHONY: pgo dist-program dist test-dist record-release
+.PHONY: check-release ci pgo dist-program dist test-dist test-packages record-release
+check-release:
+	@.ci/release $(STEPS)
+
+ci:
+	.ci/run
+
 pgo: deps
 	scripts/build-pgo $(BUILD_RELEASE) --bin kv-service
 
@@ -242,6 +251,10 @@ dist: dist-program
 test-dist: deps
 	scripts/test-dist $(STEPS)
 
+# One step of a release, so that the tested packages are never those of another commit.
+test-packages: dist
+	$(MAKE) test-dist
+
 # RocksDB's text logs describe the machine, and git keeps no empty folders.
 record-release: deps
 	@test ! -e $(RELEASE) || { echo "error: $(RELEASE) exists, and a release never changes; raise the version first" >&2; exit 1; }
@@ -250,6 +263,7 @@ record-release: deps
 
 lint: deps
 	scripts/test-find-libclang
+	scripts/test-check-release
 	scripts/check-docs
 	scripts/check-words
 	scripts/tool actionlint
@@ -265,9 +279,8 @@ lint: deps
 portability: deps
 	scripts/check-portability
 
-# The tool builds in a folder below this one, so it also uses scripts/cxx.
 semver: deps
-	scripts/tool cargo-semver-checks semver-checks --baseline-rev $(PREVIOUS) --default-features $(LIBRARY:%=--package %)
+	scripts/check-semver '$(PREVIOUS)' $(LIBRARY)
 
 # Downloads the RustSec database.
 advisories:

@@ -30,4 +30,4 @@ jobs:
         uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.targets }}
-          path: target/scheduled
+          path: target/checks
