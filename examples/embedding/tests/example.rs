@@ -50,11 +50,12 @@ impl Processes {
     }
 
     fn start(&mut self, id: usize) {
-        let mut command = Command::new(if self.is_on_disk {
-            env!("CARGO_BIN_EXE_accounts")
-        } else {
-            env!("CARGO_BIN_EXE_embedding")
-        });
+        let program = if self.is_on_disk { env!("CARGO_BIN_EXE_accounts") } else { env!("CARGO_BIN_EXE_embedding") };
+        self.start_program(id, program.as_ref());
+    }
+
+    fn start_program(&mut self, id: usize, program: &Path) {
+        let mut command = Command::new(program);
         command.args([self.engine, &id.to_string()]).arg(self.directory(id)).args(&self.addresses);
         command.env("XDG_STATE_HOME", self.root.path()).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.kill_on_drop(true).spawn().unwrap();
@@ -180,5 +181,47 @@ async fn with_paxos_the_sum_survives_kills_a_snapshot_and_a_restart_of_all_nodes
 async fn with_quepaxa_the_sum_survives_kills_a_snapshot_and_a_restart_of_all_nodes() {
     for is_on_disk in [false, true] {
         within_limit(kill_and_restart_nodes("quepaxa", is_on_disk)).await;
+    }
+}
+
+/// The example `accounts` moves from the library of the previous release to this library. Its records stay on disk, so
+/// this library must read and change what the previous library has written.
+mod manual {
+    use super::*;
+
+    async fn replace(nodes: &mut Processes, id: usize, program: &Path) {
+        nodes.kill(id).await;
+        nodes.start_program(id, program);
+        nodes.check_sum(id).await;
+        for id in (1..=3).cycle().take(120) {
+            nodes.increment(id).await;
+        }
+    }
+
+    async fn upgrade_accounts(engine: &'static str) {
+        let previous =
+            std::env::var_os("PREVIOUS_ACCOUNTS").expect("set PREVIOUS_ACCOUNTS, or run 'make test-upgrade'");
+        let (previous, this) = (Path::new(&previous), Path::new(env!("CARGO_BIN_EXE_accounts")));
+        let mut nodes = Processes::new(engine, true);
+        (1..=3).for_each(|id| nodes.start_program(id, previous));
+        nodes.increment(1).await;
+        for (id, program) in [(1, this), (2, this), (1, previous), (3, this), (1, this), (2, this)] {
+            replace(&mut nodes, id, program).await;
+        }
+        for id in 1..=3 {
+            nodes.check_sum(id).await;
+        }
+        // A node that has diverged ends with an error.
+        for process in nodes.running.iter_mut().flatten() {
+            assert!(process.child.wait().await.unwrap().success());
+        }
+    }
+
+    #[tokio::test]
+    #[ignore = "needs the previous build: make test-upgrade"]
+    async fn upgrade_keeps_the_records_with_every_engine() {
+        for engine in ["raft", "paxos", "quepaxa"] {
+            within_limit(upgrade_accounts(engine)).await;
+        }
     }
 }

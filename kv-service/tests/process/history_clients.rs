@@ -41,7 +41,13 @@ impl HistoryClients {
         for number in 0..count {
             clients.push(access.rotated(number).connect(api).await.unwrap().into());
         }
-        HistoryClients::spawn(count, |number, shared| run_client(number, clients[number as usize].clone(), shared))
+        HistoryClients::of(clients)
+    }
+
+    /// Starts the workload on each of these clients.
+    pub fn of(clients: Vec<Arc<dyn ApiClient>>) -> HistoryClients {
+        let run = |number, shared| run_client(number, clients[number as usize].clone(), shared);
+        HistoryClients::spawn(clients.len() as u64, run)
     }
 
     /// Starts `count` clients with their own choice of operations. `run` gets the number of each client.

@@ -113,7 +113,10 @@ mod manual {
     mod other_format;
     #[cfg(target_os = "linux")]
     mod service_levels;
+    #[cfg(target_os = "linux")]
     mod upgrade;
+    #[cfg(target_os = "linux")]
+    mod upgrade_clients;
 }
 
 #[cfg(target_os = "linux")]

@@ -5,8 +5,12 @@
 
 #[path = "../common/mod.rs"]
 mod common;
+mod manual {
+    mod upgrade;
+}
 
 use std::collections::{BTreeSet, HashMap};
+use std::path::Path;
 use std::process::{Output, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -37,8 +41,23 @@ struct Queue {
 }
 
 impl Queue {
+    fn new(engine: &'static str) -> Queue {
+        Queue {
+            engine: Mutex::new(engine),
+            addresses: std::array::from_fn(|_| unique_address()),
+            root: tempfile::tempdir().unwrap(),
+            running: Mutex::default(),
+            next_key: AtomicU64::new(0),
+            acknowledged: Mutex::default(),
+        }
+    }
+
     fn start(&self, id: u64, version: usize) {
-        let mut command = Command::new(BUILDS[version - 1]);
+        self.start_program(id, BUILDS[version - 1].as_ref());
+    }
+
+    fn start_program(&self, id: u64, program: &Path) {
+        let mut command = Command::new(program);
         let directory = self.root.path().join(id.to_string());
         command.args([*self.engine.lock().unwrap(), &id.to_string()]).arg(directory).args(&self.addresses);
         command.env("XDG_STATE_HOME", self.root.path()).stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -79,10 +98,14 @@ impl Queue {
         child.kill().await.unwrap();
     }
 
-    /// Shuts a node down, starts another build, and waits until it serves a read.
-    async fn replace(&self, id: u64, version: usize) {
+    async fn shut_down(&self, id: u64) {
         let output = self.wait_for_exit(id, false).await;
         assert!(output.status.success(), "{output:?}");
+    }
+
+    /// Shuts a node down, starts another build, and waits until it serves a read.
+    async fn replace(&self, id: u64, version: usize) {
+        self.shut_down(id).await;
         self.start(id, version);
         self.ask(id, "state").await;
     }
@@ -175,7 +198,8 @@ impl Queue {
             sleep(PAUSE).await;
             state = self.ask(id, "state").await;
         }
-        let archived = state["archived"].as_array().unwrap().iter().map(|job| &job[1]);
+        // The first build has no archive.
+        let archived = state["archived"].as_array().into_iter().flatten().map(|job| &job[1]);
         let mut jobs: Vec<_> =
             archived.chain(state["finished"].as_array().unwrap()).map(|job| job.as_str().unwrap()).collect();
         jobs.sort_unstable();
@@ -188,14 +212,7 @@ fn add(name: &str, apply_ms: u64) -> String {
 }
 
 async fn every_job_is_finished_once(first: &'static str, second: &'static str) {
-    let queue = Arc::new(Queue {
-        engine: Mutex::new(first),
-        addresses: std::array::from_fn(|_| unique_address()),
-        root: tempfile::tempdir().unwrap(),
-        running: Mutex::default(),
-        next_key: AtomicU64::new(0),
-        acknowledged: Mutex::default(),
-    });
+    let queue = Arc::new(Queue::new(first));
     (1..=3).for_each(|id| queue.start(id, 1));
     let is_done = AtomicBool::new(false);
     let faults = async {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use local_cluster::program_at;
 
+use super::upgrade_clients::{MixedClients, NativeLoad};
 use crate::backup::start_restored;
 use crate::cli::{PROGRAM, run};
 use crate::engine_options::LOCAL_READS;
@@ -25,9 +26,17 @@ async fn make_leader(cluster: &Cluster, id: u64) {
     wait_for("a node leads", async || client.transfer(Some(id)).await.ok().filter(|it| it.leader_id == Some(id))).await;
 }
 
-/// Restarts one node after the other with this program. In each mixture every node leads once.
-async fn roll(cluster: &mut Cluster, writers: &Writers, program: &Path) {
+/// Runs the previous build's example `registry`, whose native clients have sessions and a watch.
+fn watch_with_the_previous_client(cluster: &Cluster, id: u64) {
+    let registry = std::env::var_os("PREVIOUS_REGISTRY").expect("set PREVIOUS_REGISTRY, or run 'make test-upgrade'");
+    let output = run(program_at(registry.as_ref(), cluster.directory.path()).arg(cluster.address(id))).ok();
+    assert!(output.contains("one has gone"), "{output}");
+}
+
+/// Restarts one node after the other with this program. In each mixture every node leads once, and serves all clients.
+async fn roll(cluster: &mut Cluster, writers: &Writers, clients: &MixedClients, program: &Path) {
     for id in 1..=3 {
+        let load = NativeLoad::start(cluster, &previous());
         // A build must also read what the other leaves after a crash.
         cluster.signal(id, if id == 2 { "KILL" } else { "TERM" });
         cluster.wait_for_exit(id).await;
@@ -38,7 +47,10 @@ async fn roll(cluster: &mut Cluster, writers: &Writers, program: &Path) {
         for leader in 1..=3 {
             make_leader(cluster, leader).await;
             writers.progress(30).await;
+            clients.history.all_succeed().await;
+            watch_with_the_previous_client(cluster, leader);
         }
+        load.check().await;
     }
 }
 
@@ -73,15 +85,20 @@ async fn a_backup_is_restored_by_either_build(cluster: &Cluster) {
 async fn rolled_in_and_back(engine: &'static str) {
     let mut cluster = Cluster::new(engine, 3, &FLAGS);
     cluster.nodes.values_mut().for_each(|node| node.program = previous());
+    cluster.enable_etcd();
     cluster.start_all().await;
+    cluster.wait_for_etcd().await;
+    let clients = MixedClients::start(&cluster, &previous()).await;
     let writers = Writers::start_with_pause(&cluster, Journal::new_all(), Duration::from_millis(10));
     writers.progress(500).await;
     join_and_write(&mut cluster, 4, PROGRAM.as_ref()).await;
-    roll(&mut cluster, &writers, PROGRAM.as_ref()).await;
+    roll(&mut cluster, &writers, &clients, PROGRAM.as_ref()).await;
     join_and_write(&mut cluster, 5, &previous()).await;
-    roll(&mut cluster, &writers, &previous()).await;
+    roll(&mut cluster, &writers, &clients, &previous()).await;
+    let journals = writers.finish().await;
+    clients.check(&cluster).await;
     // Compares the digests of both builds, too.
-    writers::check(&cluster, &writers.finish().await).await;
+    writers::check(&cluster, &journals).await;
     a_backup_is_restored_by_either_build(&cluster).await;
 }
 

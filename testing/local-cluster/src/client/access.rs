@@ -1,7 +1,7 @@
 //! Connects clients of any API to the nodes of a cluster.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use kv_client::{Client, ClientBuilder, Credentials, HttpClient, HttpError};
@@ -79,6 +79,12 @@ impl Access {
     #[must_use]
     pub fn with_token(&self, token: &str) -> Access {
         Access { token: Some(token.to_owned()), ..self.clone() }
+    }
+
+    /// Returns an access whose [command line](Api::CommandLine) is this program.
+    #[must_use]
+    pub fn with_program(&self, program: &Path) -> Access {
+        Access { program: program.to_owned(), ..self.clone() }
     }
 
     /// Returns an access that starts at another node for each client `number`, so that followers forward most requests.
