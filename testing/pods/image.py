@@ -29,6 +29,18 @@ def buildah(*arguments):
     return processes.run(["buildah", *arguments], timeout_s=600).strip()
 
 
+def build_last_stage(source, kv_service, name, stage):
+    """Builds the last stage of the Dockerfile in `source`, in the new folder `stage`. Returns the image's archive."""
+    (stage / "usr/bin").mkdir(parents=True)
+    shutil.copy(kv_service, stage / "usr/bin/kv-service")
+    text = (source / "Dockerfile").read_text()
+    (stage / "Dockerfile").write_text(text[text.rindex("\nFROM ") :])
+    buildah("build", "--isolation=chroot", "--pull-never", f"--build-context=build={stage}", f"--tag={name}", stage)
+    archive = stage.with_suffix(".tar")
+    buildah("push", "--quiet", name, f"docker-archive:{archive}:{name}")
+    return archive
+
+
 def build(kv_service, base, directory):
     """Builds the Dockerfile's last stage around `kv_service`. Returns archives of it and of the pause image."""
     container = buildah("from", "scratch")
@@ -36,14 +48,7 @@ def build(kv_service, base, directory):
     buildah("config", "--env", "PATH=/usr/sbin:/usr/bin", container)
     buildah("commit", "--quiet", container, BASE)
 
-    stage = directory / "build-stage"
-    (stage / "usr/bin").mkdir(parents=True)
-    shutil.copy(kv_service, stage / "usr/bin/kv-service")
-    text = (ROOT / "Dockerfile").read_text()
-    (stage / "Dockerfile").write_text(text[text.rindex("\nFROM ") :])
-    buildah("build", "--isolation=chroot", "--pull-never", f"--build-context=build={stage}", f"--tag={NAMES[0]}", stage)
-    archives = directory / "quorate.tar", directory / "pause.tar"
-    buildah("push", "--quiet", NAMES[0], f"docker-archive:{archives[0]}:{NAMES[0]}")
+    archives = build_last_stage(ROOT, kv_service, NAMES[0], directory / "quorate-image"), directory / "pause.tar"
 
     buildah("config", "--entrypoint", '["sleep", "infinity"]', container)
     buildah("commit", "--quiet", "--rm", container, f"docker-archive:{archives[1]}:{PAUSE}")

@@ -10,6 +10,7 @@ import ssl
 import subprocess
 from pathlib import Path
 
+import image
 import page
 from checks import Failure, expect, expect_equal, wait_for
 from load import Load
@@ -44,9 +45,10 @@ class Release(Namespace):
         """Runs a paragraph of docs/kubernetes.md."""
         return self.shell(page.commands(title))
 
-    def install(self):
+    def install(self, chart="deploy/chart", image_name=image.NAMES[0]):
         engine = "" if self.engine == "raft" else f" --set engine={self.engine}"
-        self.shell(page.commands("Install").replace(" --wait", f"{engine} --wait"))
+        commands = page.commands("Install").replace("deploy/chart", str(chart)).replace(image.NAMES[0], image_name)
+        self.shell(commands.replace(" --wait", f"{engine} --wait"))
         self.service = self.api.get(f"{self.path}/services/quorate")["spec"]["clusterIP"]
         secret = self.secret()
         self.context = ssl.create_default_context(cadata=secret["ca.crt"])

@@ -23,6 +23,7 @@ import load
 import page
 import processes
 import shard_steps
+import upgrade
 import values
 from checks import Failure, expect_equal
 from machine import IS_IPV6, Machine
@@ -32,7 +33,7 @@ from store import ENGINES
 TARGET = page.ROOT / "target"
 STEPS_WITHOUT_ENGINE = {"values": values.every_combination_is_accepted, "image": docker.image_runs_with_any_user}
 COMPARE_STEPS = compare_steps.STEPS | shard_steps.STEPS
-STEPS = [*STEPS_WITHOUT_ENGINE, *chart_steps.STEPS, "compose", *COMPARE_STEPS, "ipv6"]
+STEPS = [*STEPS_WITHOUT_ENGINE, *chart_steps.STEPS, "upgrade", "compose", *COMPARE_STEPS, "ipv6"]
 # A file of each Debian package that the test needs.
 PACKAGES = {
     "containerd": "containerd",
@@ -58,6 +59,8 @@ def parse_options():
     parser.add_argument("--engine", choices=["all", *ENGINES], default="all", help="the engine to test")
     parser.add_argument("--keep-logs", action="store_true", help="keep the logs even if all steps pass")
     add_path("--kv-service", TARGET / "release/kv-service", "the program to test; it must run on Debian 12")
+    parser.add_argument("--previous", metavar="REF", help="the git ref of the chart that the step 'upgrade' begins with")
+    add_path("--previous-kv-service", None, "the program of that ref")
     add_path("--compare", TARGET / "release/compare", "the program of the steps that begin with 'compare'")
     add_path("--kv-engines", TARGET / "release/kv-engines", "the program that simulates in the steps with shards")
     add_path(
@@ -77,7 +80,10 @@ def parse_options():
         parser.error(f"programs are missing; run 'apt-get install {' '.join(missing)}'")
     compare = [options.compare] if any(step.startswith("compare") for step in options.steps) else []
     kv_engines = [options.kv_engines] if set(options.steps) & set(shard_steps.STEPS) else []
-    for program in options.kv_service, options.kubernetes / "kubelet", *compare, *kv_engines:
+    previous = [options.previous_kv_service] if "upgrade" in options.steps else []
+    if previous and not (options.previous and options.previous_kv_service and options.previous_kv_service.is_file()):
+        parser.error("the step 'upgrade' needs --previous and --previous-kv-service; run 'make test-pods'")
+    for program in options.kv_service, options.kubernetes / "kubelet", *compare, *kv_engines, *previous:
         if not os.access(program, os.X_OK):
             parser.error(f"{program} is missing; run 'make test-pods'")
     return options
@@ -102,21 +108,21 @@ def run_step(engine, name, step):
     return True
 
 
-def run_chart_step(release, step):
+def run_chart_step(release, step, install):
     if release.service is None:
-        release.install()
+        install(release)
     operations, failures = len(release.load.operations), len(release.load.failures)
     step(release)
     release.load.check()
     return f"; {len(release.load.failures) - failures} of {len(release.load.operations) - operations} requests failed"
 
 
-def run_chart_steps(machine, engine, names):
+def run_chart_steps(machine, engine, names, steps=chart_steps.STEPS, install=Release.install):
     """Returns the failed steps. Steps share a release until a step fails, so that a failure causes no others."""
     failed, release = [], None
     for name in names:
         release = release or Release(machine, f"{engine}-{name}", engine)
-        has_passed = run_step(engine, name, lambda: run_chart_step(release, chart_steps.STEPS[name]))
+        has_passed = run_step(engine, name, lambda: run_chart_step(release, steps[name], install))
         is_installed = release.service is not None
         if not has_passed or name == names[-1]:
             summary = release.describe()
@@ -142,6 +148,8 @@ def run_steps(options):
     failed = [name for name in chosen if not run_step("", name, lambda: STEPS_WITHOUT_ENGINE[name](machine))]
     for engine in engines:
         failed += run_chart_steps(machine, engine, [name for name in chart_steps.STEPS if name in options.steps])
+        if "upgrade" in options.steps:
+            failed += run_chart_steps(machine, engine, ["upgrade"], upgrade.STEPS, upgrade.install_previous)
         if "compose" in options.steps and not run_step(
             engine, "compose", lambda: docker.compose_runs_three_nodes(machine, engine)
         ):
