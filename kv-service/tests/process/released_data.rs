@@ -6,12 +6,15 @@ use std::process::Command;
 
 use crate::backup::restore;
 use crate::cli::run;
+use crate::engine_options::LOCAL_READS;
 use crate::etcd::migration::{all_keys, assert_has_lease, fill};
-use crate::harness::Cluster;
+use crate::harness::{Cluster, wait_for};
 
 const ENGINES: [&str; 3] = ["raft", "paxos", "quepaxa"];
 /// A value of this length is stored outside the tables' blocks.
 const LONG_VALUE_BYTES: usize = 5000;
+/// The cluster's options for local reads are part of a directory. Version 0.1.0 has no such file.
+const WITH_LOCAL_READS: &str = "local-reads.tar.gz";
 
 fn releases() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../testing/releases")
@@ -53,13 +56,26 @@ async fn start_single_node(cluster: &mut Cluster) {
     cluster.wait_for_etcd().await;
 }
 
+fn extract(archive: &Path, cluster: &Cluster) {
+    fs::create_dir_all(cluster.data_dir(1)).unwrap();
+    run(Command::new("tar").arg("-xf").arg(archive).arg("-C").arg(cluster.data_dir(1))).ok();
+}
+
+/// A node would delete a snapshot that it cannot read, and then use an older snapshot or its log.
+fn assert_reads_every_snapshot(cluster: &Cluster) {
+    let folders = fs::read_dir(cluster.data_dir(1).join("snapshots")).unwrap();
+    let stored = folders.filter(|folder| folder.as_ref().unwrap().path().join("manifest").exists()).count();
+    assert!(stored > 0);
+    assert_eq!(cluster.inspect(1)["snapshots"].as_array().unwrap().len(), stored);
+}
+
 async fn a_released_directory_serves_its_data_and_new_writes(engine: &'static str) {
     for archive in recorded_files(&format!("{engine}.tar.gz")) {
         // Without its tables, a node reads its snapshot, and applies the entries after it again.
         for has_tables in [true, false] {
             let mut cluster = Cluster::new(engine, 1, &[]);
-            fs::create_dir_all(cluster.data_dir(1)).unwrap();
-            run(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(cluster.data_dir(1))).ok();
+            extract(&archive, &cluster);
+            assert_reads_every_snapshot(&cluster);
             assert_eq!(cluster.inspect(1)["identity"]["engine"], engine);
             if !has_tables {
                 fs::write(cluster.data_dir(1).join("tables/CURRENT"), "damaged").unwrap();
@@ -85,10 +101,42 @@ async fn a_released_backup_is_restored(engine: &'static str) {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_released_directory_keeps_its_options_for_local_reads() {
+    let mut archives = recorded_files(WITH_LOCAL_READS);
+    archives.retain(|archive| !archive.starts_with(releases().join("0.1.0")));
+    assert!(!archives.is_empty());
+    for archive in archives {
+        let mut cluster = Cluster::new("raft", 1, &LOCAL_READS);
+        extract(&archive, &cluster);
+        start_single_node(&mut cluster).await;
+        assert_eq!(cluster.output_of("get key"), "value");
+    }
+}
+
 tests!(each_engine: [a_released_directory_serves_its_data_and_new_writes, a_released_backup_is_restored]);
 
 mod manual {
     use super::*;
+
+    async fn stop_and_pack(cluster: &mut Cluster, archive: &Path) {
+        // A node refuses a copy of a directory that was not closed.
+        cluster.signal(1, "TERM");
+        cluster.wait_for_exit(1).await;
+        let mut tar = Command::new("tar");
+        tar.args(["--exclude=LOG*", "--owner=0", "--group=0", "--numeric-owner", "-czf"]);
+        run(tar.arg(archive).arg("-C").arg(cluster.data_dir(1)).arg(".")).ok();
+    }
+
+    /// Such a snapshot has other checksums than the snapshot of a backup.
+    async fn write_until_the_node_takes_a_snapshot(cluster: &Cluster) {
+        let before = cluster.wait_until_up(1).await.snapshot_index;
+        wait_for("the node takes a snapshot", async || {
+            cluster.output_of("put filler x");
+            (cluster.wait_until_up(1).await.snapshot_index > before).then_some(())
+        })
+        .await;
+    }
 
     #[tokio::test(flavor = "multi_thread")]
     #[ignore = "writes into the repository: make record-release"]
@@ -96,18 +144,17 @@ mod manual {
         let folder = releases().join(env!("CARGO_PKG_VERSION"));
         fs::create_dir_all(&folder).unwrap();
         for engine in ENGINES {
-            let mut cluster = Cluster::start_with_etcd(engine, 1, &[]).await;
+            let mut cluster = Cluster::start_with_etcd(engine, 1, &["--snapshot-entries", "100"]).await;
             write_before_backup(&cluster).await;
             run(cluster.kv(&["snapshot", "save"]).arg(folder.join(format!("{engine}.backup")))).ok();
+            write_until_the_node_takes_a_snapshot(&cluster).await;
             for line in ["put late after", "append late -the-backup"] {
                 cluster.output_of(line);
             }
-            // A node refuses a copy of a directory that was not closed.
-            cluster.signal(1, "TERM");
-            cluster.wait_for_exit(1).await;
-            let mut tar = Command::new("tar");
-            tar.args(["--exclude=LOG*", "--owner=0", "--group=0", "--numeric-owner", "-czf"]);
-            run(tar.arg(folder.join(format!("{engine}.tar.gz"))).arg("-C").arg(cluster.data_dir(1)).arg(".")).ok();
+            stop_and_pack(&mut cluster, &folder.join(format!("{engine}.tar.gz"))).await;
         }
+        let mut cluster = Cluster::start_with("raft", 1, &LOCAL_READS).await;
+        cluster.output_of("put key value");
+        stop_and_pack(&mut cluster, &folder.join(WITH_LOCAL_READS)).await;
     }
 }

@@ -9,6 +9,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use consensus_api::{Lane, SeededRandom, codec};
+use kv_api::Secret;
+use kv_api::wire::shared_watches::{WatchCommand, WatchMessage};
 use kv_api::wire::{ClientHello, Requests, ServerHello, ServerMessage, WatchEvent, WatchRequest, hello};
 use replica::testing::{BulkMessage, EarlyReply};
 use serde::Serialize;
@@ -51,6 +53,18 @@ const RECORDINGS: [Recording; 16] = [
     recording::<WatchEvent>("watch-event"),
     Recording { name: "headers", record: headers, check: |text| assert_eq!(headers(), text, "{REMEDY}") },
 ];
+
+/// The messages that version 0.1.0 lacks.
+const LATER_RECORDINGS: [Recording; 3] = [
+    recording::<WatchCommand>("watch-command"),
+    recording::<WatchMessage>("watch-message"),
+    recording::<Option<Secret>>("password-ticket"),
+];
+
+fn recordings_of(release: &Path) -> impl Iterator<Item = Recording> {
+    let is_first = release.ends_with("0.1.0");
+    RECORDINGS.into_iter().chain(LATER_RECORDINGS.into_iter().filter(move |_| !is_first))
+}
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
@@ -108,7 +122,7 @@ fn the_messages_of_every_release_have_the_same_bytes_and_values() {
     let paths = fs::read_dir(releases()).unwrap().map(|entry| entry.unwrap().path());
     let folders: Vec<PathBuf> = paths.filter(|path| path.is_dir()).collect();
     assert!(!folders.is_empty());
-    for (folder, recording) in folders.iter().flat_map(|folder| RECORDINGS.iter().map(move |it| (folder, it))) {
+    for (folder, recording) in folders.iter().flat_map(|folder| recordings_of(folder).map(move |it| (folder, it))) {
         (recording.check)(&fs::read_to_string(folder.join("messages").join(recording.name)).unwrap());
     }
 }
@@ -119,9 +133,10 @@ mod manual {
     #[test]
     #[ignore = "writes into the repository: make record-release"]
     fn record_this_release() {
-        let folder = releases().join(env!("CARGO_PKG_VERSION")).join("messages");
+        let release = releases().join(env!("CARGO_PKG_VERSION"));
+        let folder = release.join("messages");
         fs::create_dir_all(&folder).unwrap();
-        for recording in RECORDINGS {
+        for recording in recordings_of(&release) {
             fs::write(folder.join(recording.name), (recording.record)()).unwrap();
         }
     }

@@ -5,7 +5,7 @@ use quorate::{Context, Machine, Node, OnDisk, OnDiskStateMachine, QUEPAXA, Recor
 
 use crate::cluster::{Cluster, Words, add, retry, words};
 
-async fn start<M: Machine>(cluster: &Cluster, id: u64, machine: M) -> Node<M> {
+pub(crate) async fn start<M: Machine>(cluster: &Cluster, id: u64, machine: M) -> Node<M> {
     cluster.builder(id).peers(cluster.founders.clone()).start(cluster.directory(id), machine).await.unwrap()
 }
 
@@ -19,7 +19,7 @@ async fn a_node_that_joins_gets_the_initial_state_of_the_founders(engine: Engine
 }
 
 #[derive(Clone)]
-struct WordsOnDisk;
+pub(crate) struct WordsOnDisk;
 
 impl OnDiskStateMachine for WordsOnDisk {
     type Command = String;
@@ -28,6 +28,10 @@ impl OnDiskStateMachine for WordsOnDisk {
     fn apply(&self, word: String, _: Context, records: &mut Records) -> Result<(), StoreError> {
         records.put(&word, &word)
     }
+}
+
+pub(crate) fn listed(records: &Records) -> String {
+    Words(records.list("", "", 9).unwrap().into_iter().map(|it| it.1).collect()).text()
 }
 
 async fn back_up_and_restore<M: Machine<Input = String>>(
@@ -57,8 +61,6 @@ async fn back_up_and_restore<M: Machine<Input = String>>(
 }
 
 async fn a_backup_begins_a_new_cluster_with_the_state_and_the_keys(engine: EngineFactory) {
-    let listed =
-        |records: &Records| Words(records.list("", "", 9).unwrap().into_iter().map(|it| it.1).collect()).text();
     tokio::join!(
         back_up_and_restore(engine, Words::default(), Words::text),
         back_up_and_restore(engine, OnDisk(WordsOnDisk), listed)

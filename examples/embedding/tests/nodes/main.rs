@@ -33,6 +33,8 @@ mod common;
 mod directories;
 mod divergence;
 mod members;
+#[path = "../../src/bin/sqlite/notes.rs"]
+mod notes;
 mod released_data;
 mod repair;
 mod settings;
