@@ -16,7 +16,7 @@ def prepare_previous(machine):
     """Gives containerd the image of the previous release, and returns the folder of its chart."""
     source, options = Path("/var/lib/previous"), machine.options
     source.mkdir()
-    page.shell(f"git archive '{options.previous}' Dockerfile deploy/chart | tar --extract --directory {source}", {})
+    page.shell(f"git archive '{options.previous}' Dockerfile deploy | tar --extract --directory {source}", {})
     archive = image.build_last_stage(source, options.previous_kv_service, PREVIOUS_IMAGE, source / "image")
     processes.run(["ctr", "--namespace=k8s.io", "images", "import", archive], timeout_s=600)
     return source / "deploy/chart"
