@@ -104,9 +104,11 @@ async fn every_kind_of_state_machine_resumes_from_a_released_directory_and_backu
     let folders = Vec::from_iter(release_folders().filter(|folder| !folder.ends_with(FIRST_RELEASE)));
     assert!(!folders.is_empty());
     for folder in folders {
-        within_limit(IN_MEMORY.read(&folder)).await;
-        within_limit(ON_DISK.read(&folder)).await;
-        within_limit(OWN_DATABASE.read(&folder)).await;
+        tokio::join!(
+            within_limit(IN_MEMORY.read(&folder)),
+            within_limit(ON_DISK.read(&folder)),
+            within_limit(OWN_DATABASE.read(&folder))
+        );
     }
 }
 
