@@ -11,6 +11,11 @@ use tokio::time::sleep;
 use crate::common::within_limit;
 use crate::{BUILDS, PAUSE, Queue};
 
+/// How the previous library refuses a state of version 1, and a batch of commands, in the second format. It takes the
+/// format's bit for a part of the version, and a batch has no version of its own.
+const NEW_STATE: &str = "needs version 2147483649";
+const NEW_ENTRY: &str = "needs version 2147483648";
+
 impl Queue {
     /// Waits until this many more jobs are acknowledged.
     async fn progress(&self, more: usize) {
@@ -26,6 +31,12 @@ impl Queue {
         self.start_program(id, program);
         self.ask(id, "state").await;
         self.progress(20).await;
+    }
+
+    /// Starts a node that must halt, and returns its error.
+    async fn refusal(&self, id: u64, program: &Path) -> String {
+        self.start_program(id, program);
+        String::from_utf8(self.wait_for_exit(id, true).await.stderr).unwrap()
     }
 
     /// Kills a node, and restarts it with this program once it needs a snapshot.
@@ -69,10 +80,14 @@ async fn every_job_is_finished_once_through_the_upgrade(engine: &'static str) {
         }
         // The members report their formats once a second.
         queue.progress(200).await;
+        // A crash may come before the first checkpoint in the new format, and then the node halts only at an entry.
         queue.kill(3).await;
-        queue.start_program(3, previous);
-        let halted = queue.wait_for_exit(3, true).await;
-        assert!(String::from_utf8_lossy(&halted.stderr).contains("needs version 2147483649"), "{halted:?}");
+        let error = queue.refusal(3, previous).await;
+        assert!(error.contains(NEW_STATE) || error.contains(NEW_ENTRY), "{error}");
+        queue.resume(3, this).await;
+        queue.shut_down(3).await;
+        let error = queue.refusal(3, previous).await;
+        assert!(error.contains(NEW_STATE), "{error}");
         queue.resume(3, this).await;
         is_done.store(true, Ordering::SeqCst);
     };
