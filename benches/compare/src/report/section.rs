@@ -9,6 +9,7 @@ use super::{answer, calibration, leader, papers, pods, regions, tables, words};
 use crate::analysis::BUILT_IN_ENGINES;
 use crate::estimate::POWER;
 use crate::figure::Figure;
+use crate::fit::read_model;
 use crate::hosts::Machine;
 use crate::plan::Subject;
 use crate::results::{Conditions, Experiment, FailedPoint, Results};
@@ -107,16 +108,23 @@ impl<'a> Section<'a> {
                     .paragraph(Text::strong("Failed").note(&format!("{subject} in “{case}”, round {round}: {error}")));
             }
         }
+        document.command(&self.command());
+    }
+
+    /// Returns the command that repeats the run. The results record a cost model, but not its file.
+    fn command(&self) -> String {
+        let plan = &self.run.plan;
         let target = if self.run.is_simulated() { "simulate" } else { "compare" };
         let has_engines =
             plan.subjects.iter().all(|it| it.program.is_some() || BUILT_IN_ENGINES.contains(&&*it.engine));
         let profile = if self.run.is_simulated() && !has_engines { " PROFILE=release" } else { "" };
-        let Conditions { pods, placement, .. } = &self.run.conditions;
+        let Conditions { pods, placement, model, .. } = &self.run.conditions;
         let rounds = self.run.rounds.len();
         let mut flags = if pods.is_empty() { Vec::new() } else { vec![placement.to_string()] };
         flags.extend((rounds > 0 && rounds != plan.rounds()).then(|| format!("--rounds {rounds}")));
+        flags.extend((model.is_some() && *model != read_model(None).ok()).then(|| "--model FILE".to_owned()));
         let flags = if flags.is_empty() { String::new() } else { format!(" FLAGS='{}'", flags.join(" ")) };
-        document.command(&format!("make {target} PLAN={}{profile}{flags}", plan.path.display()));
+        format!("make {target} PLAN={}{profile}{flags}", plan.path.display())
     }
 }
 

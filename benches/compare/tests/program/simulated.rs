@@ -44,6 +44,17 @@ fn the_same_seeds_give_the_same_figures_with_any_engine_and_all_are_called_simul
 }
 
 #[test]
+fn the_command_of_the_report_asks_for_the_cost_model_unless_it_is_the_default() {
+    let workspace = Workspace::new("subjects = ['raft']\ndefaults = { rate_per_s = 100, window_ms = 100 }");
+    let default = include_str!("../../../model.toml");
+    for (model, is_named) in [(default.to_owned(), false), (default.replace("record_ns = 0", "record_ns = 1"), true)] {
+        fs::write(workspace.path("model.toml"), model).unwrap();
+        said(workspace.simulate(1).args(["--fresh", "--model=model.toml"]).output().unwrap(), true);
+        assert_eq!(workspace.read("out/summary.md").contains("--model FILE"), is_named);
+    }
+}
+
+#[test]
 fn every_engine_promotes_a_learner_removes_a_member_and_switches() {
     let workspace = Workspace::new(
         "subjects = ['raft', 'paxos', 'quepaxa']\n\
