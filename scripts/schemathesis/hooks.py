@@ -29,6 +29,7 @@ RULES = [
     "has the same address as another node",
     "the write quorum of this cluster is",
     "this cluster was bootstrapped with",
+    "the store has not reached this revision yet",
     # The options depend on the engine.
     "engine option",
     # The schema gives only the outline of an address.
