@@ -77,10 +77,7 @@ impl<N: SnapshotStore + ?Sized> TransferManager<N> {
             Ok(None) => return,
             Err(error) => return tracing::warn!(%error, "kept snapshots not listed"),
         };
-        let is_suitable = |manifest: &&Arc<SnapshotManifest>| {
-            manifest.position.index >= request.at_least && !self.unusable.contains(&manifest.id)
-        };
-        let Some(manifest) = kept.iter().find(is_suitable) else {
+        let Some(manifest) = self.newest_usable(kept, request.at_least) else {
             // If the new snapshot has the same content, the old one was not at fault.
             self.unusable.clear();
             self.actions.take = true;
@@ -88,20 +85,22 @@ impl<N: SnapshotStore + ?Sized> TransferManager<N> {
         };
         let (index, bytes) = (manifest.position.index.0, manifest.bytes());
         tracing::info!(to = request.to.0, index, bytes, "sending a snapshot");
-        let sender = SnapshotSender::new(request.to, manifest.clone(), self.settings.clone(), now);
+        let sender = SnapshotSender::new(request.to, manifest, self.settings.clone(), now);
         self.sending.insert(request.to, sender);
         self.update_store();
     }
 
     /// Passes a peer's message to the receiver, or to the transfer to that peer. The next `poll` returns any response.
     pub fn on_message(&mut self, now: MonoTime, from: NodeId, message: TransferMessage) {
-        if !message.is_from_sender() {
-            if let Some(sending) = self.sending.get_mut(&from) {
-                sending.on_message(now, &message);
-            }
-            return;
+        if message.is_from_sender() {
+            return self.receiving.on_message(now, from, message, &mut self.actions);
         }
-        self.receiving.on_message(now, from, message, &mut self.actions);
+        let Some(sending) = self.sending.get_mut(&from) else { return };
+        let may_restart = sending.may_restart(now, &message);
+        sending.on_message(now, &message);
+        if may_restart {
+            self.restart_with_newer_snapshot(now, from);
+        }
     }
 
     /// Records that this node no longer follows `leader`, so that it does not wait for the rest of that node's snapshot.
@@ -171,6 +170,21 @@ impl<N: SnapshotStore + ?Sized> TransferManager<N> {
     /// Returns the snapshots that are being sent, one for each receiver.
     pub fn in_transfer(&self) -> Vec<SnapshotId> {
         self.sending.values().map(SnapshotSender::stored_id).collect()
+    }
+
+    fn newest_usable(&self, kept: Vec<Arc<SnapshotManifest>>, at_least: LogIndex) -> Option<Arc<SnapshotManifest>> {
+        kept.into_iter().find(|manifest| manifest.position.index >= at_least && !self.unusable.contains(&manifest.id))
+    }
+
+    /// Restarts the transfer to `peer` if a newer snapshot is ready. Otherwise the transfer continues.
+    fn restart_with_newer_snapshot(&mut self, now: MonoTime, peer: NodeId) {
+        let Some(offered) = self.sending.get(&peer).map(|sending| sending.manifest().position.index) else { return };
+        let Ok(Some(kept)) = self.store.offer(offered) else { return };
+        let Some(manifest) = self.newest_usable(kept, offered.next()) else { return };
+        let (index, bytes) = (manifest.position.index.0, manifest.bytes());
+        tracing::info!(to = peer.0, index, bytes, "the peer is back; sending a newer snapshot");
+        self.sending.entry(peer).and_modify(|sending| sending.restart(now, manifest));
+        self.update_store();
     }
 
     fn update_store(&self) {

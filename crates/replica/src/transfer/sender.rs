@@ -74,6 +74,8 @@ pub struct SnapshotSender {
     /// When the first offer was sent, or the peer last responded. Preparing the offer may take longer than a timeout.
     last_active: Option<MonoTime>,
     last_progress: MonoTime,
+    /// Whether this transfer has changed its snapshot.
+    has_restarted: bool,
     outcome: Option<TransferOutcome>,
 }
 
@@ -97,8 +99,23 @@ impl SnapshotSender {
             expected_repeats: BTreeSet::new(),
             last_active: None,
             last_progress: now,
+            has_restarted: false,
             outcome: None,
         }
+    }
+
+    /// Returns whether `message` shows that the peer is back after a silence, and has no part of the snapshot. A newer
+    /// snapshot then saves it the entries in between. This holds only once: on a link whose round trip exceeds the
+    /// timeout, every response is late, and no snapshot would ever be sent.
+    pub(super) fn may_restart(&self, now: MonoTime, message: &TransferMessage) -> bool {
+        let was_silent = self.last_active.is_some_and(|at| now.since(at) >= self.settings.offer_timeout);
+        was_silent && !self.has_restarted && *message == TransferMessage::Have { id: self.manifest.id, offset: 0 }
+    }
+
+    /// Begins again with another snapshot.
+    pub(super) fn restart(&mut self, now: MonoTime, manifest: Arc<SnapshotManifest>) {
+        *self = SnapshotSender::new(self.to, manifest, self.settings.clone(), now);
+        self.has_restarted = true;
     }
 
     /// Returns the snapshot's id in the local store.

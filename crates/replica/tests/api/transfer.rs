@@ -114,6 +114,36 @@ fn a_removed_snapshot_is_replaced_by_a_newer_one() {
 }
 
 #[test]
+fn a_peer_that_returns_gets_the_newest_snapshot() {
+    let mut sim = Simulation::new(1, Network::default(), 2);
+    sim.cut(at(0), at(10_000));
+    sim.keep(NodeId(1), 100, 1000);
+    sim.request(NodeId(1), NodeId(2), LogIndex(100));
+    sim.run_until(at(5000), |_| false);
+    sim.keep(NodeId(1), 150, 1000);
+    sim.run_until(at(12_000), |sim| sim.applied(NodeId(2)) >= LogIndex(100));
+    assert_eq!(sim.applied(NodeId(2)), LogIndex(150));
+    assert_eq!(sim.chunk_bytes, 1000, "a part of the old snapshot was sent");
+}
+
+/// Every response is late, and a newer snapshot exists by then.
+#[test]
+fn a_transfer_changes_its_snapshot_only_once() {
+    let store = Arc::new(UncheckedStore::default());
+    store.keep(100, 1000);
+    let mut manager = TransferManager::new(store.clone(), settings(), LogIndex(100));
+    manager.send_snapshot(AT_START, SendSnapshot { to: NodeId(2), at_least: LogIndex(100) });
+    let mut sent = manager.poll(AT_START).messages;
+    for round in 1..=2 {
+        store.keep(100 + round, 1000);
+        manager.on_message(at(round * 2000), NodeId(2), TransferMessage::Have { id: sent[0].1.id(), offset: 0 });
+        sent = manager.poll(at(round * 2000)).messages;
+    }
+    assert!(matches!(sent[0].1, TransferMessage::Chunk { id, .. } if id == manifest(101, 1000).id), "{sent:?}");
+    assert_eq!(manager.log_needed_from(at(4000)), Some(LogIndex(101)));
+}
+
+#[test]
 fn after_a_transfer_the_log_from_there_is_kept_for_a_while() {
     let mut sim = Simulation::new(1, Network::default(), 2);
     sim.keep(NodeId(1), 100, 1000);
