@@ -8,6 +8,9 @@
 //! Each file is twice as long as the previous file, up to 2 MiB. A few keys therefore produce several files, while a
 //! gigabyte does not produce a long list. A kept snapshot shares its keys and values with the tables, and encodes a file
 //! only while the file is read.
+//!
+//! A local snapshot gets its checksums only when it leaves the node. The log and the replaced values stay in memory until
+//! the next snapshot is complete, so memory would otherwise grow with the time that it takes to hash all values.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -30,9 +33,14 @@ const FILE_BYTES_MAX: usize = 2 << 20;
 /// The maximum number of rows in a file. The codec limits the number of items that it decodes at once.
 const FILE_ROWS_MAX: usize = codec::ITEMS_MAX / 8;
 const KEPT_MAX: usize = 2;
+/// One call of [`SnapshotStore::portable`] begins no further file once it has hashed this much.
+const STEP_BYTES: u64 = 64 << 20;
+/// What the manifest of a local snapshot has in place of each checksum. [`checksum`] never returns it.
+const NO_CHECKSUM: [u8; 32] = [0xff; 32];
 
 /// The content of a file: table, key and value, in order.
 type Rows = Vec<(u8, Data, Data)>;
+type ChecksumOf = fn(&Rows) -> Result<[u8; 32], CodecError>;
 
 /// An error of [`MemorySnapshots`]. The tables are unchanged after every error.
 #[derive(Debug, thiserror::Error)]
@@ -52,6 +60,12 @@ pub enum MemorySnapshotError {
     /// No snapshot with this id is being received.
     #[error("snapshot {id} is incomplete; send it again")]
     NotReceived {
+        /// The id of the requested snapshot.
+        id: SnapshotId,
+    },
+    /// No snapshot with this id is stored.
+    #[error("snapshot {id} has been removed; use a newer one")]
+    Removed {
         /// The id of the requested snapshot.
         id: SnapshotId,
     },
@@ -81,6 +95,8 @@ impl From<MemorySnapshotError> for StoreError {
 struct StoredSnapshot {
     manifest: Arc<SnapshotManifest>,
     files: Vec<Rows>,
+    /// The checksums of the first files, as far as they are computed.
+    checksums: Vec<[u8; 32]>,
     /// The position and the bytes of the file that was read last.
     encoded: Option<(usize, Vec<u8>)>,
     /// The offsets of the bytes that have a flipped bit.
@@ -89,7 +105,23 @@ struct StoredSnapshot {
 
 impl StoredSnapshot {
     fn new(manifest: Arc<SnapshotManifest>, files: Vec<Rows>) -> StoredSnapshot {
-        StoredSnapshot { manifest, files, encoded: None, flipped: Vec::new() }
+        StoredSnapshot { manifest, files, checksums: Vec::new(), encoded: None, flipped: Vec::new() }
+    }
+
+    /// Returns the manifest with all checksums, or `None` if files remain after `step_bytes`. The next call continues there.
+    fn portable(&mut self, step_bytes: u64) -> Result<Option<Arc<SnapshotManifest>>, CodecError> {
+        let mut hashed_bytes = 0;
+        for rows in &self.files[self.checksums.len()..] {
+            if hashed_bytes >= step_bytes {
+                return Ok(None);
+            }
+            let file = encode_file(rows)?;
+            hashed_bytes += file.len() as u64;
+            self.checksums.push(checksum(&file));
+        }
+        let SnapshotManifest { position, log_time, membership, mut files, .. } = (*self.manifest).clone();
+        files.iter_mut().zip(&self.checksums).for_each(|(file, checksum)| file.checksum = *checksum);
+        Ok(Some(Arc::new(SnapshotManifest::new(position, log_time, membership, files)?)))
     }
 
     fn read(&mut self, offset: u64, bytes_max: usize) -> Result<Vec<u8>, CodecError> {
@@ -198,15 +230,32 @@ impl MemorySnapshots {
         let kept = state.kept.iter_mut().find(|kept| kept.manifest.id == id && offset < kept.manifest.bytes());
         kept.map(|kept| kept.flipped.push(offset)).is_some()
     }
+
+    fn take_with(&self, checksum_of: ChecksumOf) -> Result<Arc<SnapshotManifest>, MemorySnapshotError> {
+        self.state.lock().check_space()?;
+        let snapshot = encode(&self.tables.contents(), self.applied, checksum_of)?;
+        let manifest = snapshot.manifest.clone();
+        self.state.lock().keep(snapshot);
+        Ok(manifest)
+    }
 }
 
 impl SnapshotStore for MemorySnapshots {
     fn take(&self) -> Result<Arc<SnapshotManifest>, StoreError> {
-        self.state.lock().check_space()?;
-        let snapshot = encode(&self.tables.contents(), self.applied)?;
-        let manifest = snapshot.manifest.clone();
-        self.state.lock().keep(snapshot);
-        Ok(manifest)
+        Ok(self.take_with(|rows| Ok(checksum(&encode_file(rows)?)))?)
+    }
+
+    fn take_local(&self) -> Result<Arc<SnapshotManifest>, StoreError> {
+        Ok(self.take_with(|_| Ok(NO_CHECKSUM))?)
+    }
+
+    fn portable(&self, snapshot: &Arc<SnapshotManifest>) -> Result<Option<Arc<SnapshotManifest>>, StoreError> {
+        if snapshot.files.iter().all(|file| file.checksum != NO_CHECKSUM) {
+            return Ok(Some(snapshot.clone()));
+        }
+        let (id, mut state) = (snapshot.id, self.state.lock());
+        let kept = state.kept.iter_mut().find(|kept| kept.manifest.id == id);
+        Ok(kept.ok_or(MemorySnapshotError::Removed { id })?.portable(STEP_BYTES).map_err(MemorySnapshotError::Codec)?)
     }
 
     fn set_in_transfer(&self, ids: &[SnapshotId]) {
@@ -273,21 +322,23 @@ impl SnapshotStore for MemorySnapshots {
     }
 }
 
-fn encode(contents: &Contents, applied: ReadApplied) -> Result<StoredSnapshot, MemorySnapshotError> {
+fn encode(
+    contents: &Contents,
+    applied: ReadApplied,
+    checksum_of: ChecksumOf,
+) -> Result<StoredSnapshot, MemorySnapshotError> {
     let applied = applied(contents).map_err(MemorySnapshotError::Tables)?;
     let (all_rows, mut files) = (rows(contents), Vec::new());
     for rows in &all_rows {
-        let file = encode_file(rows)?;
         let name = format!("{:06}", files.len());
-        files.push(SnapshotFile { name, bytes: file.len() as u64, checksum: checksum(&file) });
+        files.push(SnapshotFile { name, bytes: codec::encoded_bytes(rows)? as u64, checksum: checksum_of(rows)? });
     }
     let membership = applied.membership.map(|applied| (*applied.latest).clone()).unwrap_or_default();
     let manifest = SnapshotManifest::new(applied.position, applied.log_time, membership, files)?;
     Ok(StoredSnapshot::new(Arc::new(manifest), all_rows))
 }
 
-/// Returns the checksum of a file. It must be much faster than writes, because the log and the replaced values stay in
-/// memory until the next snapshot is complete. With SHA-256 they grew to fifty times the size of the keys.
+/// Returns the checksum of a file: its XXH3, padded with zeros.
 fn checksum(file: &[u8]) -> [u8; 32] {
     let mut checksum = [0; 32];
     checksum[..8].copy_from_slice(&XxHash3_64::oneshot(file).to_le_bytes());

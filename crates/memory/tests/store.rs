@@ -141,6 +141,21 @@ fn an_incoming_snapshot_may_survive_a_crash() {
 }
 
 #[test]
+fn a_local_snapshot_gets_its_checksums_in_steps_when_it_leaves() {
+    let (tables, value) = (written(), bytes::Bytes::from(vec![7; 1 << 20]));
+    tables
+        .write(TableBatch { changes: (0..70).map(|key| (Table(2), vec![key].into(), Some(value.clone()))).collect() })
+        .unwrap();
+    let store = MemorySnapshots::new(tables, read_applied);
+    let (local, complete) = (store.take_local().unwrap(), store.take().unwrap());
+    assert_ne!(local.id, complete.id);
+    assert_eq!([(); 2].map(|()| store.portable(&local).unwrap()), [None, Some(complete.clone())]);
+    assert_eq!(store.portable(&complete).unwrap(), Some(complete.clone()));
+    let end = |id| store.read(id, local.bytes() - 100, 200).unwrap().unwrap();
+    assert_eq!((end(local.id).len(), end(local.id)), (100, end(complete.id)));
+}
+
+#[test]
 fn a_full_disk_changes_neither_tables_nor_snapshots() {
     let tables = written();
     let store = MemorySnapshots::new(tables.clone(), read_applied);
