@@ -70,6 +70,9 @@ BUILD_DEMO = $(CARGO) build --profile demo --no-default-features $(addprefix --p
 # The packages and the published figures use one selection, so the measured code has the features of the shipped code.
 BUILD_RELEASE = $(CARGO) build --release --locked $(addprefix --package ,kv-service kv-engines compare)
 
+# The soak tests run the program with the features of the packages. `soak` adds none, so nothing is compiled again.
+BUILD_SOAK = $(BUILD_RELEASE) --package soak --bin kv-service --bin soak
+
 RUSTDOC = RUSTDOCFLAGS='--deny warnings' $(CARGO) doc --lib --no-deps
 
 # The recorded formats of this version.
@@ -370,22 +373,24 @@ fuzz: deps
 	$(BUILD) --bin fuzz-seeds
 	scripts/fuzz $(MINUTES) $(TARGET)
 
-sim:
-	$(CARGO) run --release --package simulator -- --engine all --seeds $(FIRST_SEED)..$$(( $(SEEDS) + $(FIRST_SEED) ))
-	$(CARGO) run --release --package simulator -- --engine all --profile service --seeds $(FIRST_SEED)..$$(( ($(SEEDS) + 4) / 5 + $(FIRST_SEED) ))
-	$(CARGO) run --release --package service-simulator -- --seeds $(FIRST_SEED)..$$(( ($(SEEDS) + 4) / 5 + $(FIRST_SEED) ))
+# The profile `dev` optimises the simulators, so they need no second build.
+sim: deps
+	$(BUILD) --bin simulator --bin service-simulator
+	target/debug/simulator --engine all --seeds $(FIRST_SEED)..$$(( $(SEEDS) + $(FIRST_SEED) ))
+	target/debug/simulator --engine all --profile service --seeds $(FIRST_SEED)..$$(( ($(SEEDS) + 4) / 5 + $(FIRST_SEED) ))
+	target/debug/service-simulator --seeds $(FIRST_SEED)..$$(( ($(SEEDS) + 4) / 5 + $(FIRST_SEED) ))
 
 # testing/soak/README.md. All engines, unless one is chosen on the command line.
 soak: ENGINE = all
 soak: deps
-	$(BUILD) --release --bin kv-service --bin soak
+	$(BUILD_SOAK)
 	target/release/soak --minutes $(MINUTES) --engine $(ENGINE) $(SEED:%=--seed %)
 
 # One engine after the other, because fifteen nodes would compete for a small machine's cores.
 soak-long: ENGINE = all
 soak-long: MINUTES = 30
 soak-long: deps
-	$(BUILD) --release --bin kv-service --bin soak
+	$(BUILD_SOAK)
 	for engine in $(ENGINE:all=raft paxos quepaxa); do \
 		target/release/soak long --minutes $(MINUTES) --throttle $(THROTTLE) --store-mb $(STORE_MB) --engine $$engine $(SEED:%=--seed %) || exit; \
 	done
@@ -395,5 +400,5 @@ test-service-levels: deps
 
 overload: ENGINE = all
 overload: deps
-	$(BUILD) --release --bin kv-service --bin soak
+	$(BUILD_SOAK)
 	target/release/soak overload --engine $(ENGINE)
