@@ -71,7 +71,6 @@ type Reports = BTreeMap<NodeId, LogIndex>;
 struct EarlierRound {
     round: u64,
     reports: Reports,
-    has_new_report: bool,
     batches: Vec<u64>,
 }
 
@@ -131,7 +130,7 @@ impl QuorumReads {
         let overlaps = open && now >= self.overlap_deadline();
         if overlaps {
             let (reports, batches) = (std::mem::take(&mut self.reports), std::mem::take(&mut self.querying));
-            self.earlier.push_back(EarlierRound { round: self.round, reports, has_new_report: false, batches });
+            self.earlier.push_back(EarlierRound { round: self.round, reports, batches });
         }
         if overlaps || !open && (!self.queued.is_empty() || !self.indexed.is_empty() && is_late) {
             assert!(self.querying.is_empty(), "round {} was answered by a quorum and not counted", self.round);
@@ -178,7 +177,6 @@ impl QuorumReads {
             assert_eq!(round, self.round, "a report of a round that has ended");
             return &mut self.reports;
         };
-        earlier.has_new_report = true;
         &mut earlier.reports
     }
 
@@ -222,12 +220,13 @@ impl QuorumReads {
     }
 
     /// Gives the read index of each round that has a quorum to the reads that arrived before that round.
+    ///
+    /// Rounds without a new report count too, because a lagging node may have learned the configuration that they lacked.
+    /// Under steady writes, that node would otherwise have to catch up with the latest round, which keeps being replaced.
     fn apply_reports(&mut self, view: &impl LogView) {
-        while let Some(at) = self.earlier.iter().position(|earlier| earlier.has_new_report) {
-            self.earlier[at].has_new_report = false;
-            if let Some(read_index) = lowest_index(&self.earlier[at].reports, view) {
-                self.end_earlier_rounds(at + 1, read_index);
-            }
+        let read_index_of = |(at, earlier): (usize, &EarlierRound)| Some((at, lowest_index(&earlier.reports, view)?));
+        while let Some((at, read_index)) = self.earlier.iter().enumerate().find_map(read_index_of) {
+            self.end_earlier_rounds(at + 1, read_index);
         }
         let Some(read_index) = self.read_index(view) else { return };
         self.end_earlier_rounds(self.earlier.len(), read_index);
@@ -434,6 +433,38 @@ mod tests {
         reads.apply_reports(&view_of(&voters));
         assert_eq!(reads.indexed, [(LogIndex(11), 1), (LogIndex(11), 2)]);
         assert!(!reads.awaits(2) && reads.awaits(3));
+    }
+
+    /// Knows the configuration only of the two indexes after the commit index, like Multi-Paxos with α = 2.
+    struct WindowView<'a>(u64, &'a Membership);
+
+    impl LogView for WindowView<'_> {
+        fn commit(&self) -> LogIndex {
+            LogIndex(self.0)
+        }
+
+        fn write_quorum(&self) -> WriteQuorum {
+            WriteQuorum::Majority
+        }
+
+        fn config_at(&self, index: LogIndex) -> Option<&Membership> {
+            (index.0 <= self.0 + 2).then_some(self.1)
+        }
+    }
+
+    #[test]
+    fn a_lagging_node_serves_an_earlier_round_once_it_has_caught_up_with_that_round() {
+        let (voters, mut reads, mut now) = (voters(&[1, 2, 3]), QuorumReads::default(), MonoTime::default());
+        for (round, report) in [(1, 10), (2, 20), (3, 30)] {
+            now = now + OVERLAP_AFTER;
+            reads.push(round);
+            let own = Some((NodeId(1), LogIndex::ZERO));
+            assert_eq!(reads.next_query(&WindowView(0, &voters), (now, Duration::from_secs(1)), own), Some(round));
+            reads.record_report((NodeId(2), round), LogIndex(report), [&voters]);
+        }
+        let mut served_at =
+            |commit| Vec::from_iter(reads.take_ready(&WindowView(commit, &voters)).map(|read| read.context));
+        assert_eq!([9, 10, 19, 20, 30].map(&mut served_at), [vec![], vec![1], vec![], vec![2], vec![3]]);
     }
 
     /// Checks every set of reports that five voters may have given.
