@@ -70,7 +70,7 @@ BUILD_DEMO = $(CARGO) build --profile demo --no-default-features $(addprefix --p
 # The packages and the published figures use one selection, so the measured code has the features of the shipped code.
 BUILD_RELEASE = $(CARGO) build --release --locked $(addprefix --package ,kv-service kv-engines compare)
 
-# The soak tests run the program with the features of the packages. `soak` adds none, so nothing is compiled again.
+# The soak tests run the program with the features of the packages; `soak` adds none.
 BUILD_SOAK = $(BUILD_RELEASE) --package soak --bin kv-service --bin soak
 
 RUSTDOC = RUSTDOCFLAGS='--deny warnings' $(CARGO) doc --lib --no-deps
