@@ -275,6 +275,7 @@ lint: deps
 	$(CARGO) fetch --locked --quiet
 	scripts/tool cargo-deny --offline check licenses bans sources
 	$(CARGO) package --quiet --no-verify --allow-dirty --no-metadata $(LIBRARY:%=--package %)
+	scripts/check-licence-files $(LIBRARY)
 	$(CARGO) clippy --all-targets -- --deny warnings
 	$(CARGO) clippy --package quorate --no-default-features -- --deny warnings
 	$(RUSTDOC)
