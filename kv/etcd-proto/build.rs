@@ -1,6 +1,7 @@
 //! Generates the code for `proto/`. protox parses the files, so `protoc` is not needed.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 const FILES: [&str; 9] = ["auth", "cluster", "election", "health", "kv", "lease", "lock", "maintenance", "watch"];
 
@@ -9,11 +10,24 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut compiler = protox::Compiler::new(["proto"])?;
     compiler.include_imports(true).open_files(FILES.map(|name| format!("{name}.proto")))?;
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
-    std::fs::write(out.join("descriptors.bin"), compiler.encode_file_descriptor_set())?;
+    fs::write(out.join("descriptors.bin"), compiler.encode_file_descriptor_set())?;
     tonic_prost_build::configure()
         .build_transport(false)
         .codec_path("crate::codec::SmallBufferCodec")
         .bytes(".")
         .compile_fds(compiler.file_descriptor_set())?;
+    Ok(use_native_async_traits(&out)?)
+}
+
+/// Replaces `async_trait` on the traits of the servers. It gives each method a bound on a lifetime, under which rustc cannot
+/// cache its proofs of `Send`, so each implementation would prove that again for all types of the service.
+fn use_native_async_traits(out: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(out)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|extension| extension == "rs") {
+            let code = fs::read_to_string(&path)?;
+            fs::write(&path, code.replace("#[async_trait]", "#[trait_variant::make(Send)]"))?;
+        }
+    }
     Ok(())
 }

@@ -7,7 +7,6 @@ mod tests;
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use etcd_proto as pb;
 use etcd_proto::auth_server::Auth;
 use etcd_proto::{AuthStatusRequest, AuthStatusResponse, AuthenticateRequest, AuthenticateResponse};
@@ -50,7 +49,6 @@ fn error_of(error: LoginError) -> Error {
     }
 }
 
-#[async_trait]
 impl Auth for AuthService {
     async fn authenticate(&self, request: Request<AuthenticateRequest>) -> Result<Response<AuthenticateResponse>> {
         let (client, AuthenticateRequest { name, password }) = split(request);

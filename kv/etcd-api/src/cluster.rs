@@ -4,7 +4,6 @@ mod members;
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use etcd_proto::cluster_server::Cluster;
 use etcd_proto::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, MemberPromoteRequest,
@@ -28,7 +27,6 @@ impl ClusterService {
     }
 }
 
-#[async_trait]
 impl Cluster for ClusterService {
     async fn member_list(&self, request: Request<MemberListRequest>) -> Result<Response<MemberListResponse>> {
         if request.get_ref().linearizable {

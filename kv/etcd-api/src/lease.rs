@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use etcd_proto::lease_server::Lease;
 use etcd_proto::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
@@ -85,7 +84,6 @@ fn ttl_of(reply: &Reply) -> i64 {
     signed(ttl_s)
 }
 
-#[async_trait]
 impl Lease for LeaseService {
     type LeaseKeepAliveStream = Messages<LeaseKeepAliveResponse>;
 

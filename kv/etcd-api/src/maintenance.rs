@@ -5,7 +5,6 @@ mod trailer;
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_api::{NodeId, Rejection};
 use etcd_proto::maintenance_server::Maintenance;
@@ -80,7 +79,6 @@ pub(crate) async fn move_leader(client: &Client, to: u64) -> Result<(), AdminErr
     client.administer(&format!("MoveLeader: to node {to}"), work).await
 }
 
-#[async_trait]
 impl Maintenance for MaintenanceService {
     type SnapshotStream = BoxStream<'static, Result<SnapshotResponse>>;
 

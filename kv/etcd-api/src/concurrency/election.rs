@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use consensus_api::Data;
 use etcd_proto::election::election_server::Election;
 use etcd_proto::election::{
@@ -31,7 +30,6 @@ impl ElectionService {
     }
 }
 
-#[async_trait]
 impl Election for ElectionService {
     type ObserveStream = BoxStream<'static, Result<LeaderResponse, Status>>;
 

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use consensus_api::Data;
 use etcd_proto::lock::lock_server::Lock;
 use etcd_proto::lock::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
@@ -24,7 +23,6 @@ impl LockService {
     }
 }
 
-#[async_trait]
 impl Lock for LockService {
     async fn lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
         let (client, LockRequest { name, lease }) = split(request);

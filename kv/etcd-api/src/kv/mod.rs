@@ -9,7 +9,6 @@ mod tests;
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use etcd_proto as proto;
 use etcd_proto::response_op::Response as OpResponse;
 use kv_api::mvcc::{Command, Op, Outcome, Range, Rejection, Reply};
@@ -185,7 +184,6 @@ fn fill_in(op: &Op, reply: &mut Reply, old: &OldRanges) {
     }
 }
 
-#[async_trait]
 impl proto::kv_server::Kv for KvService {
     async fn range(&self, request: Request<proto::RangeRequest>) -> Result<Response<proto::RangeResponse>, Status> {
         let (client, request) = split(request);

@@ -1,7 +1,6 @@
 //! gRPC's health service. As in etcd, it knows only the empty service name, and reports `SERVING` even without a
 //! leader.
 
-use async_trait::async_trait;
 use etcd_proto::health::health_server::Health;
 use etcd_proto::health::{HealthCheckRequest, HealthCheckResponse, ServingStatus};
 use futures_util::StreamExt;
@@ -16,7 +15,6 @@ fn status_of(request: &HealthCheckRequest) -> ServingStatus {
     if request.service.is_empty() { ServingStatus::Serving } else { ServingStatus::ServiceUnknown }
 }
 
-#[async_trait]
 impl Health for HealthService {
     type WatchStream = Responses;
 

@@ -15,7 +15,6 @@ mod watcher;
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use etcd_proto::watch_server::Watch;
 use etcd_proto::{WatchRequest, WatchResponse};
 use futures_util::StreamExt;
@@ -47,7 +46,6 @@ impl WatchService {
     }
 }
 
-#[async_trait]
 impl Watch for WatchService {
     type WatchStream = Responses;
 
