@@ -138,7 +138,7 @@ Other checks, and releases:
   make deb               build a Debian package in target/debian; needs cargo-deb
   make dist              build a release in target/packages; needs cargo-deb
   make test-dist         install and use that release; needs root [STEPS='programs chart crates']
-  make reference         generate docs/reference and the schemas of the OpenAPI document from the code
+  make reference         generate docs/reference, the schemas of the OpenAPI document, and the code for etcd's API
   make test-packages     run dist and then test-dist
   make record-release    store the formats of this version, for the tests of later versions
 endef

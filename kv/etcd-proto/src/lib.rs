@@ -2,6 +2,9 @@
 //!
 //! The protocol fixes the names of packages, services and methods, the numbers of fields and, for JSON, the names of
 //! fields and of enum values. The files have only the calls and fields that `etcd-api` serves.
+//!
+//! The code in `generated/` is committed, so that a program builds without the generator. After you edit `proto/`, run
+//! `make reference`.
 
 mod codec;
 pub mod socket;
@@ -9,20 +12,20 @@ pub mod socket;
 pub use etcdserverpb::*;
 
 /// An encoded `FileDescriptorSet` of all files.
-pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+pub const DESCRIPTORS: &[u8] = include_bytes!("../generated/descriptors.bin");
 
 mod etcdserverpb {
-    tonic::include_proto!("etcdserverpb");
+    include!("../generated/etcdserverpb.rs");
 }
 
 pub mod election {
-    tonic::include_proto!("v3electionpb");
+    include!("../generated/v3electionpb.rs");
 }
 
 pub mod health {
-    tonic::include_proto!("grpc.health.v1");
+    include!("../generated/grpc.health.v1.rs");
 }
 
 pub mod lock {
-    tonic::include_proto!("v3lockpb");
+    include!("../generated/v3lockpb.rs");
 }

@@ -36,17 +36,18 @@ pub fn read(path: &str) -> String {
     fs::read_to_string(in_repository(path)).unwrap_or_else(|error| panic!("cannot read {path}: {error}"))
 }
 
-/// Asserts that a file of the repository has this text, or writes the text if `UPDATE_GOLDENFILES` is 1.
+/// Asserts that a file of the repository has this content, or writes the content if `UPDATE_GOLDENFILES` is 1.
 #[track_caller]
-pub fn assert_current(path: &str, text: &str) {
-    let committed = fs::read_to_string(in_repository(path)).unwrap_or_default();
-    if committed == text {
+pub fn assert_current(path: &str, content: &(impl AsRef<[u8]> + ?Sized)) {
+    let (committed, content) = (fs::read(in_repository(path)).unwrap_or_default(), content.as_ref());
+    if committed == content {
         return;
     }
     if std::env::var("UPDATE_GOLDENFILES").is_ok_and(|value| value == "1") {
-        return fs::write(in_repository(path), text).unwrap();
+        return fs::write(in_repository(path), content).unwrap();
     }
-    let line = committed.lines().zip(text.lines()).take_while(|(old, new)| old == new).count() + 1;
+    let equal = committed.iter().zip(content).take_while(|(old, new)| old == new);
+    let line = equal.filter(|(byte, _)| **byte == b'\n').count() + 1;
     panic!("{path} is stale from line {line} on; run `make reference`, and commit the result");
 }
 

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod etcd_proto;
 mod flags;
 mod http;
 mod limits;

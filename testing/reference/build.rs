@@ -1,13 +1,15 @@
-//! Generates the code for `proto/`. protox parses the files, so `protoc` is not needed.
+//! Generates the code of `etcd-proto`, which a test compares with the committed files. protox parses the definitions, so
+//! `protoc` is not needed.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+const PROTO: &str = "../../kv/etcd-proto/proto";
 const FILES: [&str; 9] = ["auth", "cluster", "election", "health", "kv", "lease", "lock", "maintenance", "watch"];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    println!("cargo::rerun-if-changed=proto");
-    let mut compiler = protox::Compiler::new(["proto"])?;
+    println!("cargo::rerun-if-changed={PROTO}");
+    let mut compiler = protox::Compiler::new([PROTO])?;
     compiler.include_imports(true).open_files(FILES.map(|name| format!("{name}.proto")))?;
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     fs::write(out.join("descriptors.bin"), compiler.encode_file_descriptor_set())?;
