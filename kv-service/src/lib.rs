@@ -13,7 +13,8 @@
 //! that runs for each request belongs in another crate, behind a function that is not generic.
 
 #[cfg(feature = "jemalloc")]
-mod allocator;
+use kv_allocator as _;
+
 mod bootstrap;
 mod certificates;
 pub mod cli;

@@ -22,11 +22,9 @@ const SEEDS_MAX: u64 = 1000;
 const SERVICE_SEEDS_MAX: u64 = 40;
 
 /// Changes to the profile `dev`. With stored seeds, the copy runs for less time than it compiles.
-const PACKAGE_SETTINGS: [&str; 15] = [
+const PACKAGE_SETTINGS: [&str; 13] = [
     "simulator.opt-level='s'",
     "simulator.codegen-units=1",
-    "kv-api.opt-level='s'",
-    "kv-machine.opt-level='s'",
     "quorate-engine-core.opt-level='s'",
     "quorate-replica.opt-level='s'",
     "kv-core.opt-level=0",

@@ -1,4 +1,7 @@
-//! The allocator of every program that links this crate with the feature `jemalloc`, and its settings.
+//! The allocator of every program that links this crate, and its settings.
+//!
+//! The allocation functions are compiled in the crate that names the allocator, and the profile `dev` does not optimise
+//! `kv-service`.
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
