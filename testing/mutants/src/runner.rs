@@ -22,7 +22,7 @@ const SEEDS_MAX: u64 = 1000;
 const SERVICE_SEEDS_MAX: u64 = 40;
 
 /// Changes to the profile `dev`. With stored seeds, the copy runs for less time than it compiles.
-const PACKAGE_SETTINGS: [&str; 13] = [
+const PACKAGE_SETTINGS: [&str; 16] = [
     "simulator.opt-level='s'",
     "simulator.codegen-units=1",
     "quorate-engine-core.opt-level='s'",
@@ -33,6 +33,9 @@ const PACKAGE_SETTINGS: [&str; 13] = [
     "etcd-proto.opt-level=0",
     "kv-client.opt-level=0",
     "kv-cli.opt-level=0",
+    "kv-relay.opt-level=0",
+    "quorate.opt-level=0",
+    "kit-simulator.opt-level=0",
     "quorate-storage-rocks.opt-level=0",
     "service-simulator.opt-level=0",
     "quorate-transport-quic.opt-level=0",
@@ -116,12 +119,12 @@ impl Programs {
     /// Compiles the copy. It shares the compiled dependencies in `target` with the workspace.
     pub(crate) fn build(copy: &Path, target: &Path, searches: &[Search<'_>]) -> Result<Programs> {
         let needs = |engine| searches.iter().any(|search| search.engine == engine);
-        let mut tests = vec!["scenarios"];
-        tests.extend(needs(Engine::Core).then_some("core_tests"));
-        tests.extend(needs(Engine::QuepaxaRules).then_some("quepaxa"));
-        tests.extend(searches.iter().any(|search| search.by == By::NodeSeeds).then_some("service"));
-        tests.extend(searches.iter().any(|search| search.engine.is_of_kit()).then_some("kit_seeds"));
-        let mut built = build_tests(copy, target, &tests)?;
+        let mut targets = vec!["--bin=simulator", "--test=scenarios"];
+        targets.extend(needs(Engine::Core).then_some("--test=core_tests"));
+        targets.extend(needs(Engine::QuepaxaRules).then_some("--test=quepaxa"));
+        targets.extend(searches.iter().any(|search| search.by == By::NodeSeeds).then_some("--bin=service-simulator"));
+        targets.extend(searches.iter().any(|search| search.engine.is_of_kit()).then_some("--bin=kit-simulator"));
+        let mut built = build_targets(copy, target, &targets)?;
         let (simulator, scenarios) =
             built.remove("simulator").zip(built.remove("scenarios")).ok_or("cargo has built no simulator")?;
         let (core_tests, quepaxa_tests) = (built.remove("core_tests"), built.remove("quepaxa"));
@@ -233,11 +236,13 @@ impl Programs {
 
 /// Builds the program whose traces `spec/traces` checks.
 pub(crate) fn build_traces(copy: &Path, target: &Path) -> Result<PathBuf> {
-    Ok(build_tests(copy, target, &["traces_program"])?.remove("traces").ok_or("cargo has built no program `traces`")?)
+    let mut built = build_targets(copy, target, &["--test=traces_program"])?;
+    Ok(built.remove("traces").ok_or("cargo has built no program `traces`")?)
 }
 
-/// Builds the selected tests. Returns them and the programs that they use, by name.
-fn build_tests(copy: &Path, target: &Path, tests: &[&str]) -> Result<BTreeMap<String, PathBuf>> {
+/// Builds the targets that these flags of Cargo select, and returns the executables by name. One target must be a test, so that
+/// the dependencies have the features of `make test`.
+fn build_targets(copy: &Path, target: &Path, flags: &[&str]) -> Result<BTreeMap<String, PathBuf>> {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     // `cargo run` describes this package in the environment, and the build script of ring 0.17 depends on these variables.
     // With them, ring and everything that uses it would be compiled again, here and then in the next ordinary build.
@@ -248,11 +253,13 @@ fn build_tests(copy: &Path, target: &Path, tests: &[&str]) -> Result<BTreeMap<St
     }
     let mut build = cargo
         // With fewer packages the dependencies would have other features than in `make test`, and be compiled again.
-        .args(["test", "--no-run", "--workspace"])
-        .args(tests.iter().map(|test| format!("--test={test}")))
+        .args(["build", "--workspace"])
+        .args(flags)
         .args(PACKAGE_SETTINGS.map(|setting| format!("--config=profile.dev.package.{setting}")))
         .arg("--message-format=json")
         .current_dir(copy)
+        // The large crates have one codegen unit, so an edit compiles them again anyway.
+        .env("CARGO_INCREMENTAL", "0")
         // Only intermediate files are shared, so that the copy's programs do not replace the real ones.
         .env("CARGO_BUILD_BUILD_DIR", target)
         .env("CARGO_TARGET_DIR", copy.with_file_name("programs"))
