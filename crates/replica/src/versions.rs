@@ -13,7 +13,14 @@ const REPORT_LIFETIME: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub(crate) struct Versions {
     own: u32,
-    reports: Mutex<BTreeMap<NodeId, (u32, MonoTime)>>,
+    reports: Mutex<BTreeMap<NodeId, Report>>,
+}
+
+#[derive(Debug)]
+struct Report {
+    version: u32,
+    /// `None` once the report no longer counts.
+    received: Option<MonoTime>,
 }
 
 impl Versions {
@@ -27,7 +34,12 @@ impl Versions {
 
     pub(crate) fn on_report(&self, from: NodeId, version: u32, membership: &Membership, now: MonoTime) {
         let mut reports = self.reports.lock();
-        reports.insert(from, (version, now));
+        // After an upgrade, the other members must report again. Otherwise, if node 1 goes back to the earlier build and
+        // node 3 is upgraded before node 1 has reported that, all members seem to be upgraded, and node 1 must stop.
+        if reports.get(&from).is_some_and(|last| last.version < version) {
+            reports.values_mut().for_each(|report| report.received = None);
+        }
+        reports.insert(from, Report { version, received: Some(now) });
         reports.retain(|node, _| membership.contains(*node));
     }
 
@@ -37,8 +49,9 @@ impl Versions {
             return 0;
         }
         let (reports, now) = (self.reports.lock(), now());
-        let recent = |peer| reports.get(&peer).filter(|(_, at)| now.since(*at) < REPORT_LIFETIME);
-        membership.peers_of(node).map(|peer| recent(peer).map_or(0, |(version, _)| *version)).fold(self.own, u32::min)
+        let counts = |report: &&Report| report.received.is_some_and(|at| now.since(at) < REPORT_LIFETIME);
+        let version_of = |peer| reports.get(&peer).filter(counts).map_or(0, |report| report.version);
+        membership.peers_of(node).map(version_of).fold(self.own, u32::min)
     }
 }
 
@@ -57,6 +70,21 @@ mod tests {
         versions.on_report(NodeId(3), 2, &members, at(2));
         assert_eq!(lowest(2), 2);
         versions.on_report(NodeId(3), 4, &members, at(3));
-        assert_eq!([lowest(5), lowest(6)], [3, 0]);
+        versions.on_report(NodeId(2), 4, &members, at(4));
+        assert_eq!([lowest(7), lowest(8)], [3, 0]);
+    }
+
+    #[test]
+    fn a_report_from_before_the_upgrade_of_another_member_does_not_count() {
+        let (versions, members) = (Versions::new(2), members(0, &[1, 2, 3], &[]));
+        let now = MonoTime::from_micros(1);
+        let lowest_after = |from, version| {
+            versions.on_report(NodeId(from), version, &members, now);
+            versions.lowest(NodeId(2), &members, || now)
+        };
+        assert_eq!([lowest_after(1, 2), lowest_after(3, 1)], [0, 1]);
+        // Node 1 has gone back, and its first report arrives after that of the upgraded node 3.
+        assert_eq!([lowest_after(3, 2), lowest_after(1, 1)], [0, 1]);
+        assert_eq!([lowest_after(1, 2), lowest_after(3, 2)], [0, 2]);
     }
 }
