@@ -21,7 +21,8 @@
 //!
 //! **Loss.** One request yields as many pages as a leader may have in flight. A request that is late is repeated, and
 //! the source then sends only an empty page behind the others. A source that stops responding is replaced by a peer
-//! that responds. If none does, the peers that are ahead are asked in turn.
+//! that responds. If none does, the peers that are ahead are asked in turn. The pages of a silent source may still be on
+//! their way, so a node that returns to it repeats the open request too.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -158,14 +159,17 @@ impl QuePaxaProtocol {
         if fetch.request.is_some() || self.now < fetch.paused_until || waits_for_disk {
             return;
         }
-        self.catch_up.requests += 1;
+        let Some(peer) = self.peers.get_mut(&source) else { return };
+        let nonce = *peer.open_request.get_or_insert_with(|| {
+            self.catch_up.requests += 1;
+            Nonce { boot: self.config.boot, number: self.catch_up.requests }
+        });
         let mut held = self.learner.large_runs();
         held.extend(
             self.log.ballots().iter_from(from).filter(|run| run.ballot.node != NodeId::NONE).take(HELD_RANGES_MAX),
         );
         held.sort_by_key(|run| run.first);
         held.truncate(HELD_RANGES_MAX);
-        let nonce = Nonce { boot: self.config.boot, number: self.catch_up.requests };
         let request = LearnRequest { nonce, from, held };
         fetch.request = Some((request.clone(), self.now));
         self.send_learn_request(source, request);
@@ -275,6 +279,9 @@ impl QuePaxaProtocol {
     }
 
     pub(crate) fn on_learned(&mut self, from: NodeId, Learned { page, completes }: Learned) {
+        if let Some(peer) = self.peers.get_mut(&from) {
+            peer.open_request.take_if(|nonce| completes == Some(*nonce));
+        }
         if let Some(fetch) = self.catch_up.fetch.as_mut().filter(|fetch| fetch.source == from) {
             fetch.request.iter_mut().for_each(|(_, at)| *at = self.now);
             let is_complete = fetch.request.take_if(|(request, _)| completes == Some(request.nonce)).is_some();

@@ -32,6 +32,8 @@ pub(crate) struct Peer {
     pub(crate) round_trips: RoundTrips,
     // The state in its last heartbeat or reply.
     pub(crate) state: NodeState,
+    // This node's last request for decided values, until the peer's last page has arrived.
+    pub(crate) open_request: Option<Nonce>,
 }
 
 impl QuePaxaProtocol {
