@@ -24,7 +24,8 @@
 //! replies twice: at once on the control lane, which shows that it hears this node, and behind its pages, which shows
 //! what is lost. Only the lost pages are requested again. A source that does not reply at all is replaced by the next
 //! peer, because a node may hear a leader that does not hear it. While quorum reads wait, their queries show earlier
-//! that a source is silent.
+//! that a source is silent. The pages of a silent source may still be on their way, so a node that returns to it asks
+//! what is lost before it requests anything.
 
 use std::collections::BTreeMap;
 
@@ -208,7 +209,8 @@ impl MultiPaxosProtocol {
         if writes_chosen && self.log.waits_for_disk(self.config.limits.cache_bytes_max) {
             return;
         }
-        let pages_max = if self.options.pipelined_catch_up { pages_max(&self.config.limits) } else { 1 };
+        let was_silent = self.catch_up_source().is_some_and(|source| self.silent_sources.contains_key(&source));
+        let pages_max = if self.options.pipelined_catch_up && !was_silent { pages_max(&self.config.limits) } else { 1 };
         while let Some(catch_up) = &mut self.catch_up
             && let Some((from, through)) = catch_up.next_request(chosen_through, pages_max)
         {
@@ -217,7 +219,12 @@ impl MultiPaxosProtocol {
             }
             catch_up.requested.insert(from, (through, self.learn_round));
             let (source, wanted) = (catch_up.source, catch_up.wanted);
-            self.send(source, Message::LearnRequest(LearnRequest { from, through, wanted, chosen_through }));
+            if was_silent {
+                // An earlier page completes this request, or the report shows it as lost.
+                self.query_source(source);
+            } else {
+                self.send(source, Message::LearnRequest(LearnRequest { from, through, wanted, chosen_through }));
+            }
         }
     }
 
@@ -241,16 +248,20 @@ impl MultiPaxosProtocol {
         {
             // Another voter has reported chosen values, so it is tried next.
             catch_up.untried[position..].rotate_left(1);
-            return self.replace_source();
+            return self.replace_silent_source();
         }
         if catch_up.queries_left == 0 {
-            return self.replace_source();
+            return self.replace_silent_source();
         }
         catch_up.queries_left -= 1;
-        self.learn_round += 1;
-        let (source, round) = (catch_up.source, self.learn_round);
-        self.send(source, Message::LearnQuery(LearnQuery { round }));
+        let source = catch_up.source;
+        self.query_source(source);
         self.start_race();
+    }
+
+    fn query_source(&mut self, source: NodeId) {
+        self.learn_round += 1;
+        self.send(source, Message::LearnQuery(LearnQuery { round: self.learn_round }));
     }
 
     /// Requests the first late page from the peers that may replace the source.
@@ -262,6 +273,12 @@ impl MultiPaxosProtocol {
         for peer in catch_up.untried.clone() {
             self.send(peer, Message::LearnRequest(LearnRequest { from, through, wanted, chosen_through }));
         }
+    }
+
+    fn replace_silent_source(&mut self) {
+        self.silent_sources.retain(|node, _| self.connected_peers.members.contains_key(node));
+        self.silent_sources.extend(self.catch_up_source().map(|source| (source, self.learn_round)));
+        self.replace_source();
     }
 
     /// Continues with the next peer. After the last one it gives up; whatever needs the values requests them again.
@@ -277,6 +294,9 @@ impl MultiPaxosProtocol {
     }
 
     pub(crate) fn on_learn_report(&mut self, from: NodeId, report: LearnReport) {
+        if report.follows_pages && self.silent_sources.get(&from).is_some_and(|round| *round < report.round) {
+            self.silent_sources.remove(&from);
+        }
         let Some(catch_up) = self.catch_up.as_mut().filter(|catch_up| catch_up.source == from) else { return };
         catch_up.queries_left = 2 * QUERIES_MAX;
         if report.follows_pages {

@@ -8,6 +8,8 @@
 //! Everything recovered is durable. The commit index on disk may be lower than the last known commit index; the next
 //! leader sends it again. A node starts as a follower without a leader.
 
+use std::collections::BTreeMap;
+
 use consensus_api::{
     Ballot, EngineConfig, EngineError, HardState, LogIndex, MonoTime, ProtocolOutput, Recovered, WriteId,
 };
@@ -63,6 +65,7 @@ impl MultiPaxosProtocol {
             quorum_reads: QuorumReads::default(),
             catch_up: None,
             learn_round: 0,
+            silent_sources: BTreeMap::new(),
             collected: CollectedValues::default(),
             pre_votes: 0,
             log_reads: LogReads::default(),

@@ -8,7 +8,9 @@ use engine_raft::Raft;
 use replica::SnapshotSettings;
 use replica::transfer::TransferSettings;
 use simulator::WorldConfig;
+use simulator::faults::plan::{Fault, Target};
 use simulator::trace::Event;
+use simulator::world::Shape;
 
 use super::sim::{MessageNames, ONE, Sim, THREE, TWO, frequent_snapshots, no_violation};
 
@@ -17,6 +19,7 @@ scenarios! {
         a_follower_that_gains_slowly_needs_one_snapshot,
         every_node_keeps_its_log_for_a_follower_that_advances,
         a_slow_link_carries_each_chunk_once,
+        a_link_that_stalls_carries_each_entry_once,
         catch_up_delays_no_commit,
     }
     multi_paxos("A Raft follower gets its entries only from the leader, and QuePaxa chooses its source by other rules.") {
@@ -115,6 +118,25 @@ fn a_slow_link_carries_each_chunk_once<P: MessageNames>() {
     let is_chunk = |event: &&Event| matches!(event, Event::TransferSent(_, _, words) if words.starts_with("Chunk"));
     assert_eq!(sim.history().iter().filter(is_chunk).count() as u64, chunks);
     assert_eq!(sim.installed(THREE), 1);
+}
+
+/// The link from the only source holds all packets for a while, as QUIC does after a burst of losses. Nothing is lost.
+/// The entries in flight take 3 s, so after a short stall the heartbeats arrive before them.
+fn a_link_that_stalls_carries_each_entry_once<P: MessageNames>() {
+    let received_after = |stall_timeouts: u32| {
+        let mut sim = with_lagging_follower::<P>(50, snapshots(u64::MAX, 2000));
+        reconnect(&mut sim, &[]);
+        sim.world.limit_rate(ONE, THREE, LINK_BYTES_PER_SECOND / 10);
+        sim.disconnect(TWO, THREE);
+        sim.run_until("node 3 receives entries", |sim| sim.last(THREE).0 > 5);
+        let stall = sim.inject(Fault::Clog(Target::Node(THREE), Shape::NoInbound), 0);
+        sim.run(stall_timeouts);
+        no_violation(sim.world.remove_fault(&stall));
+        sim.run(30);
+        assert_eq!(lag(&sim), 0);
+        sim.entries_received(THREE)
+    };
+    assert_eq!([1, 2, 4, 8].map(received_after), [received_after(0); 4]);
 }
 
 /// Node 3 lacks entries for 3 s, of which 0.3 s are in flight. Node 1 needs it for a quorum, except in Raft: there a

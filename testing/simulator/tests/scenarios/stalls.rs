@@ -7,7 +7,6 @@ use engine_multipaxos::MultiPaxos;
 use engine_raft::Raft;
 use simulator::WorldConfig;
 use simulator::faults::plan::{Fault, Target};
-use simulator::trace::Event;
 use simulator::world::{LinkFaults, SpanUs};
 
 use super::sim::{MessageNames, ONE, Sim, THREE, TWO, election_timeouts};
@@ -195,15 +194,6 @@ fn a_membership_change_on_slow_disks_causes_no_election<P: MessageNames>() {
     assert!(sim.leads(leader) && sim.ballot(leader) == expected, "{ballot} became {}", sim.ballot(leader));
 }
 
-/// The number of entries that have arrived at a node, copies included.
-fn entries_received<P: MessageNames>(sim: &mut Sim<P>, by: NodeId) -> usize {
-    let entries = sim.history().iter().filter_map(|event| match event {
-        Event::Received(packet) if packet.to == by => packet.message.carried_entries(),
-        _ => None,
-    });
-    entries.map(|carried| carried.entries.len()).sum()
-}
-
 fn a_follower_whose_disk_hangs_gets_each_entry_once<P: MessageNames>() {
     let mut sim = Sim::<P>::running_under_one(3, 1);
     hang_disk(&mut sim, THREE);
@@ -211,7 +201,7 @@ fn a_follower_whose_disk_hangs_gets_each_entry_once<P: MessageNames>() {
         sim.append(ONE, "k", "x");
         sim.run_for(Duration::from_millis(100));
     }
-    let (healthy, hanging) = (entries_received(&mut sim, TWO), entries_received(&mut sim, THREE));
+    let (healthy, hanging) = (sim.entries_received(TWO), sim.entries_received(THREE));
     assert!(healthy >= 50 && hanging <= healthy, "{hanging} entries instead of {healthy}");
 }
 

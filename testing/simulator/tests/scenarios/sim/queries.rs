@@ -31,6 +31,15 @@ impl<P: MessageNames> Sim<P> {
         arrived.filter(|words| words.split(' ').next() == Some(kind)).collect()
     }
 
+    /// The number of entries that have arrived at a node, copies included.
+    pub(crate) fn entries_received(&mut self, by: NodeId) -> usize {
+        let entries = self.history().iter().filter_map(|event| match event {
+            Event::Received(packet) if packet.to == by => packet.message.carried_entries(),
+            _ => None,
+        });
+        entries.map(|carried| carried.entries.len()).sum()
+    }
+
     pub(crate) fn in_flight(&self, from: NodeId, to: NodeId, kind: &str) -> usize {
         self.world.in_flight(&matching(from, to, kind))
     }
