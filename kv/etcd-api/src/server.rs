@@ -185,8 +185,11 @@ impl Server {
         self.dispatch(method, request.unwrap_or_else(|_| unreachable!("a method has a valid path")), sender).await
     }
 
+    /// Waits for an election. The clients of a crashed leader reconnect just while the other nodes replace it, and Go's
+    /// client ends its watches after "no leader". In etcd these nodes still name the old leader at that time.
     async fn check_leader(&self, needs_leader: bool) -> Result<(), Error> {
-        if needs_leader { self.store.leader().await.map(drop) } else { Ok(()) }
+        let is_served = !needs_leader || self.store.service.status().serves_after_election().await;
+        is_served.then_some(()).ok_or(Error::NoLeader)
     }
 
     async fn call_grpc(
@@ -237,7 +240,7 @@ impl Server {
     }
 }
 
-/// With this metadata, a call fails instead of waiting for a leader.
+/// With this metadata, a call fails at a node without a leader, even if it needs no quorum.
 const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 /// Names the compression of messages.
 const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");

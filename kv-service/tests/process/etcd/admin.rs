@@ -290,22 +290,41 @@ async fn a_node_without_the_flag_withdraws_its_url_and_serves_stale_reads_withou
     assert_eq!(members(node)[0]["clientURLs"], json!([node.url()]));
 }
 
+/// When a leader crashes, its clients reconnect during the election. Go's client ends its watches after "no leader".
+async fn a_call_that_requires_a_leader_waits_for_an_election(engine: &'static str) {
+    let cluster = Cluster::start_with_etcd(engine, 3, &PATIENT).await;
+    let candidate = cluster.others(cluster.leader().await)[0];
+    let signal_voters = |name| cluster.others(candidate).into_iter().for_each(|id| cluster.signal(id, name));
+    signal_voters("STOP");
+    assert_eq!(ask(&cluster.http(candidate), "POST", "/v1/leader/campaign", &[], "").status, 200);
+    let node = cluster.etcd(candidate);
+    let read = tokio::task::spawn_blocking(move || read_with_leader(node));
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    signal_voters("CONT");
+    assert_eq!(read.await.unwrap(), 200);
+}
+
+/// Returns the HTTP status of a serializable read that requires a leader.
+fn read_with_leader(node: Endpoint) -> u16 {
+    let body = json!({"key": base64("k"), "serializable": true}).to_string();
+    ask(&node.address(), "POST", "/v3/kv/range", &[("Grpc-Metadata-Hasleader", "true")], &body).status
+}
+
 #[tokio::test]
 async fn quepaxa_names_a_leader_exactly_while_it_has_a_quorum() {
     let mut cluster = Cluster::start_with_etcd("quepaxa", 3, &["--election-timeout-ms=1000"]).await;
     let old = cluster.leader().await;
     let others = cluster.others(old);
-    let (node, body) = (cluster.etcd(others[0]), json!({"key": base64("k"), "serializable": true}).to_string());
-    let read = || ask(&node.address(), "POST", "/v3/kv/range", &[("Grpc-Metadata-Hasleader", "true")], &body).status;
+    let node = cluster.etcd(others[0]);
     cluster.kill(old);
     poll_every(Duration::from_millis(1), "another node leads", async || {
-        assert_eq!(read(), 200);
+        assert_eq!(read_with_leader(node), 200);
         (status(node)["leader"].as_str().expect("a leader") != old.to_string()).then_some(())
     })
     .await;
     cluster.kill(others[1]);
     wait_for("the node names no leader", async || status(node)["leader"].is_null().then_some(())).await;
-    assert_eq!(read(), 503);
+    assert_eq!(read_with_leader(node), 503);
 }
 
 tests!(
@@ -313,6 +332,7 @@ tests!(
         a_backup_after_a_compaction_and_a_defragmentation_lacks_the_deleted_values,
         an_idle_node_frees_the_space_of_compacted_values,
         an_alarm_holds_at_every_node_and_across_restarts_until_it_is_cleared,
+        a_call_that_requires_a_leader_waits_for_an_election,
         a_peer_url_comes_back_as_it_was_given,
         a_node_without_the_flag_withdraws_its_url_and_serves_stale_reads_without_a_quorum,
     ],
