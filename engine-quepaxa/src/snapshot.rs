@@ -44,6 +44,8 @@ impl QuePaxaProtocol {
         self.commands.restart();
         self.step_down();
         self.catch_up.on_snapshot_installed();
+        // A late reply that the slots are compacted would pause the next fetch.
+        self.peers.values_mut().for_each(|peer| peer.open_request = None);
         if self.log.epoch() != epoch {
             self.enter_epoch();
         }

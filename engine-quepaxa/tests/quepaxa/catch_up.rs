@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use consensus_api::{LogIndex, OptionValue};
+use consensus_api::{AppliedMembership, LogId, LogIndex, OptionValue};
 use engine_quepaxa::Message;
 use engine_quepaxa::message::{Body, NodeState, Progress, ReadReport};
 use engine_quepaxa::options::HEDGING_DELAY_US;
@@ -139,4 +139,22 @@ fn a_restarted_node_waits_for_the_leader_before_it_asks_another_peer_for_a_snaps
         node.advance_clock(wait_ms);
         assert_eq!(hear(&mut node, if leader_connects { 1 } else { 3 }), [sender]);
     }
+}
+
+#[test]
+fn a_late_reply_from_before_a_snapshot_cannot_complete_the_next_request() {
+    let nonce_of_request = |node: &mut QuePaxaNode| {
+        let nonce = |(_, message): (u64, Message)| match message.body {
+            Body::LearnRequest(request) => Some(request.nonce),
+            _ => None,
+        };
+        node.sent().into_iter().find_map(nonce).expect("the node fetches")
+    };
+    let mut node = follower();
+    let progress = Progress { decided_through: LogIndex(9), epoch: EPOCH, leader_run: None };
+    node.receive(1, Message { progress, ..message(Body::RecordRun(Default::default())) });
+    let before = nonce_of_request(&mut node);
+    let membership = AppliedMembership::initial(node.status().membership);
+    node.install(LogId { index: LogIndex(5), ballot: EPOCH }, membership);
+    assert_ne!(nonce_of_request(&mut node), before);
 }

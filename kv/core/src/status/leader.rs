@@ -14,24 +14,12 @@ impl Status {
         if status.engine.leader.is_some() || !self.backend.may_serve(&status) {
             return status.engine.leader;
         }
-        // A connection outlasts its peer for a while, so it proves no quorum.
-        if !self.confirm_quorum().await {
-            return None;
-        }
+        // A connection outlasts its peer for a while, so it proves no quorum. Box this future, to keep the futures of
+        // other calls small.
+        Box::pin(self.quorum_reads.pass(self.backend.settings.election_timeout)).await.ok()?;
         let engine = self.replica().engine;
         let last = Some(engine.ballot.node).filter(|node| engine.membership.contains(*node));
         engine.leader.or(last).or(Some(status.node))
-    }
-
-    /// Returns whether this node knows a leader, or else can serve a read within an election timeout. Like any read, that
-    /// read waits for an election, unless the node has lost its leader long ago.
-    pub async fn serves_after_election(&self) -> bool {
-        self.leader().is_some() || self.confirm_quorum().await
-    }
-
-    async fn confirm_quorum(&self) -> bool {
-        // Box this future, to keep the futures of other calls small.
-        Box::pin(self.quorum_reads.pass(self.backend.settings.election_timeout)).await.is_ok()
     }
 }
 
