@@ -277,7 +277,13 @@ impl MultiPaxosProtocol {
 
     fn replace_silent_source(&mut self) {
         self.silent_sources.retain(|node, _| self.connected_peers.members.contains_key(node));
-        self.silent_sources.extend(self.catch_up_source().map(|source| (source, self.learn_round)));
+        if let Some(CatchUp { source, requested, .. }) = &self.catch_up
+            && let Some(round) = requested.values().map(|(_, round)| *round).max()
+        {
+            // A source that was silent before has only been queried since. If that raised its round, a source whose reports
+            // always come too late would never get a request again.
+            self.silent_sources.entry(*source).or_insert(round);
+        }
         self.replace_source();
     }
 

@@ -181,8 +181,8 @@ pub struct MultiPaxosProtocol {
     catch_up: Option<CatchUp>,
     // The round of the last `LearnQuery`.
     learn_round: u64,
-    // The sources that were replaced for their silence, and the last query round before that. Their pages may be on their
-    // way until they report on a later round.
+    // The sources that were replaced for their silence, and the query round of their last request. Their pages may be on
+    // their way until they report on a later round.
     silent_sources: BTreeMap<NodeId, u64>,
     collected: CollectedValues,
     // The number of pre-votes that this node has started since it last knew a leader.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, Limits, NodeId};
+use consensus_api::{Engine, Limits, NodeId, Timing};
 use engine_multipaxos::MultiPaxos;
 use engine_raft::Raft;
 use replica::SnapshotSettings;
@@ -10,7 +10,7 @@ use replica::transfer::TransferSettings;
 use simulator::WorldConfig;
 use simulator::faults::plan::{Fault, Target};
 use simulator::trace::Event;
-use simulator::world::Shape;
+use simulator::world::{LinkFaults, Shape, SpanUs};
 
 use super::sim::{MessageNames, ONE, Sim, THREE, TWO, frequent_snapshots, no_violation};
 
@@ -20,6 +20,7 @@ scenarios! {
         every_node_keeps_its_log_for_a_follower_that_advances,
         a_slow_link_carries_each_chunk_once,
         a_link_that_stalls_carries_each_entry_once,
+        a_source_that_is_many_heartbeats_away_is_not_taken_for_lost,
         catch_up_delays_no_commit,
     }
     multi_paxos("A Raft follower gets its entries only from the leader, and QuePaxa chooses its source by other rules.") {
@@ -32,12 +33,17 @@ const VALUE_BYTES: usize = 1500;
 /// With a put in each interval, the values use 75 % of a slow link.
 const PUT_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Returns a world in which node 3 is partitioned, and has missed this many puts of different keys.
-fn with_lagging_follower<P: MessageNames>(puts: usize, snapshots: SnapshotSettings) -> Sim<P> {
-    let limits = Limits::default().with(|limits| {
+/// Returns limits with two values in a page, and eight pages in flight.
+fn small_pages() -> Limits {
+    Limits::default().with(|limits| {
         limits.message_bytes_max = 4000;
         limits.inflight_bytes_max = 32_000;
-    });
+    })
+}
+
+/// Returns a world in which node 3 is partitioned, and has missed this many puts of different keys.
+fn with_lagging_follower<P: MessageNames>(puts: usize, snapshots: SnapshotSettings) -> Sim<P> {
+    let limits = small_pages();
     let mut sim =
         Sim::<P>::running_with(WorldConfig { snapshots, limits, trace_max: 1_000_000, ..WorldConfig::default() });
     sim.campaign(ONE);
@@ -64,7 +70,7 @@ fn snapshots(entries: u64, chunk_bytes: usize) -> SnapshotSettings {
 /// Ends the partition. The links from these nodes to node 3 are slow from now on.
 fn reconnect<P: MessageNames>(sim: &mut Sim<P>, slow_sources: &[NodeId]) {
     sim.world.restore_links();
-    sim.world.set_links(simulator::world::LinkFaults { in_order: true, ..sim.links() });
+    sim.world.set_links(LinkFaults { in_order: true, ..sim.links() });
     slow_sources.iter().for_each(|source| sim.world.limit_rate(*source, THREE, LINK_BYTES_PER_SECOND));
 }
 
@@ -137,6 +143,27 @@ fn a_link_that_stalls_carries_each_entry_once<P: MessageNames>() {
         sim.entries_received(THREE)
     };
     assert_eq!([1, 2, 4, 8].map(received_after), [received_after(0); 4]);
+}
+
+/// The only source replies so late that it seems silent after each request. Multi-Paxos then tries the dead node in
+/// between, and needs up to 50 s.
+fn a_source_that_is_many_heartbeats_away_is_not_taken_for_lost<P: MessageNames>() {
+    for round_trip_ms in (500..=1000).step_by(100) {
+        let timing = Timing::default().with(|timing| timing.election_timeout = Duration::from_secs(3));
+        let (limits, snapshots) = (small_pages(), snapshots(u64::MAX, 2000));
+        let mut sim = Sim::<P>::running_with(WorldConfig { timing, limits, snapshots, ..WorldConfig::default() });
+        sim.campaign(ONE);
+        sim.run(1);
+        sim.crash(THREE);
+        sim.run_for(Duration::from_secs(6));
+        load(&mut sim, 60);
+        assert!(sim.commit(ONE).0 >= 60);
+        sim.crash(TWO);
+        sim.world.set_links(LinkFaults { delay: SpanUs::new(round_trip_ms * 500, round_trip_ms * 500), ..sim.links() });
+        sim.restart(THREE);
+        sim.run_for(Duration::from_secs(60));
+        assert_eq!(lag(&sim), 0, "with a round trip of {round_trip_ms} ms");
+    }
 }
 
 /// Node 3 lacks entries for 3 s, of which 0.3 s are in flight. Node 1 needs it for a quorum, except in Raft: there a
