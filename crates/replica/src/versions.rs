@@ -36,7 +36,9 @@ impl Versions {
         let mut reports = self.reports.lock();
         // After an upgrade, the other members must report again. Otherwise, if node 1 goes back to the earlier build and
         // node 3 is upgraded before node 1 has reported that, all members seem to be upgraded, and node 1 must stop.
-        if reports.get(&from).is_some_and(|last| last.version < version) {
+        // Removing node 3 instead has the same effect.
+        let is_upgraded = reports.get(&from).is_some_and(|last| last.version < version);
+        if is_upgraded || self.lowest_removed(&reports, membership) < self.own {
             reports.values_mut().for_each(|report| report.received = None);
         }
         reports.insert(from, Report { version, received: Some(now) });
@@ -50,8 +52,15 @@ impl Versions {
         }
         let (reports, now) = (self.reports.lock(), now());
         let counts = |report: &&Report| report.received.is_some_and(|at| now.since(at) < REPORT_LIFETIME);
-        let version_of = |peer| reports.get(&peer).filter(counts).map_or(0, |report| report.version);
+        let removed = self.lowest_removed(&reports, membership);
+        let version_of = |peer| reports.get(&peer).filter(counts).map_or(0, |report| report.version.min(removed));
         membership.peers_of(node).map(version_of).fold(self.own, u32::min)
+    }
+
+    /// Returns the lowest version of this node and the members that were removed since the last report.
+    fn lowest_removed(&self, reports: &BTreeMap<NodeId, Report>, membership: &Membership) -> u32 {
+        let removed = reports.iter().filter(|(node, _)| !membership.contains(**node));
+        removed.map(|(_, report)| report.version).fold(self.own, u32::min)
     }
 }
 
@@ -86,5 +95,20 @@ mod tests {
         // Node 1 has gone back, and its first report arrives after that of the upgraded node 3.
         assert_eq!([lowest_after(3, 2), lowest_after(1, 1)], [0, 1]);
         assert_eq!([lowest_after(1, 2), lowest_after(3, 2)], [0, 2]);
+    }
+
+    #[test]
+    fn a_report_from_before_the_removal_of_an_older_member_does_not_count() {
+        let (before, after) = (members(0, &[1, 2, 3], &[]), members(1, &[1, 2], &[]));
+        let (versions, now) = (Versions::new(2), MonoTime::from_micros(1));
+        let lowest = |members: &Membership| versions.lowest(NodeId(2), members, || now);
+        versions.on_report(NodeId(1), 2, &before, now);
+        versions.on_report(NodeId(3), 1, &before, now);
+        assert_eq!([lowest(&after), lowest(&members(2, &[2], &[]))], [1, 2]);
+        versions.on_report(NodeId(3), 1, &after, now);
+        assert_eq!(lowest(&after), 0);
+        versions.on_report(NodeId(1), 2, &after, now);
+        versions.on_report(NodeId(3), 1, &after, now);
+        assert_eq!(lowest(&after), 2);
     }
 }
