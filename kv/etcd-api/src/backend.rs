@@ -51,6 +51,18 @@ impl Store {
         self.service.status().leader_if_serving().await.map(|leader| leader.0).ok_or(Error::NoLeader)
     }
 
+    /// Fails if this node has no leader, but first waits for an election as long as a read does.
+    ///
+    /// The clients of a crashed leader may reconnect just while the other nodes replace it, and Go's client ends its watches
+    /// after "no leader". In etcd, these nodes still name the old leader at that time.
+    pub(crate) async fn require_leader(&self) -> Result<(), Error> {
+        let status = self.service.status();
+        // Box the read, to keep the futures of all calls small.
+        let serves =
+            status.leader().is_some() || status.is_connected_to_quorum() && Box::pin(self.read_barrier()).await.is_ok();
+        serves.then_some(()).ok_or(Error::NoLeader)
+    }
+
     /// Returns the current revision. As in etcd, a blank store has revision 1.
     pub(crate) fn revision(&self) -> u64 {
         self.service.read().revision().max(1)

@@ -185,11 +185,8 @@ impl Server {
         self.dispatch(method, request.unwrap_or_else(|_| unreachable!("a method has a valid path")), sender).await
     }
 
-    /// Waits for an election. The clients of a crashed leader reconnect just while the other nodes replace it, and Go's
-    /// client ends its watches after "no leader". In etcd these nodes still name the old leader at that time.
     async fn check_leader(&self, needs_leader: bool) -> Result<(), Error> {
-        let is_served = !needs_leader || self.store.service.status().serves_after_election().await;
-        is_served.then_some(()).ok_or(Error::NoLeader)
+        if needs_leader { self.store.require_leader().await } else { Ok(()) }
     }
 
     async fn call_grpc(

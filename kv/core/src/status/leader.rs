@@ -21,6 +21,11 @@ impl Status {
         let last = Some(engine.ballot.node).filter(|node| engine.membership.contains(*node));
         engine.leader.or(last).or(Some(status.node))
     }
+
+    /// Returns whether this node is connected to enough voters to elect a leader and to commit.
+    pub fn is_connected_to_quorum(&self) -> bool {
+        self.backend.check_quorum(&self.replica().engine).is_ok()
+    }
 }
 
 #[cfg(test)]
