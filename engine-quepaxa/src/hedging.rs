@@ -8,6 +8,9 @@
 //!
 //! The [delay δ](crate::hedging_delay) only saves work: any value is safe and live. Both attempts may succeed, so the commands are
 //! [`Payload::Hedged`]. A command stays here through all changes of leader, until its caller gives up.
+//!
+//! A node that is far behind does not hedge. It forwards a late command again once it has fetched the slots that could
+//! hold it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -33,6 +36,8 @@ pub(crate) struct Commands {
     unsent_from: u64,
     // The last slot that this node drives for a command. It is zero once that slot is decided.
     last_hedged: LogIndex,
+    // While the node is far behind: a slot, and a time that is an election timeout before a peer had decided that slot.
+    loss_check: Option<(LogIndex, MonoTime)>,
     // The newest fence, which makes the earlier fences needless.
     fence: Option<RequestId>,
     // When the node was last isolated, while its proposer waits for the leader to decide a fence.
@@ -115,10 +120,10 @@ impl Commands {
         self.unsent_from = 0;
     }
 
-    /// Sends the commands that are not hedged again, because the leader may not have had them.
-    pub(crate) fn resend(&mut self) {
-        let sent = self.list.iter_mut().flatten().filter(|command| matches!(command.state, CommandState::Sent(_)));
-        sent.for_each(|command| command.state = CommandState::Unsent);
+    /// Sends the commands again that were sent by this time and are not hedged, because the leader may not have had them.
+    pub(crate) fn resend(&mut self, sent_by: MonoTime) {
+        let is_due = |command: &&mut Command| matches!(command.state, CommandState::Sent(at) if at <= sent_by);
+        self.list.iter_mut().flatten().filter(is_due).for_each(|command| command.state = CommandState::Unsent);
         self.unsent_from = 0;
     }
 
@@ -302,6 +307,24 @@ impl QuePaxaProtocol {
         latency.into_iter().for_each(|latency| self.delay.observe_commit(latency));
         if self.commands.last_hedged > LogIndex::ZERO {
             self.retry_lost_commands();
+        }
+        self.resend_lost_forwards();
+    }
+
+    /// Elsewhere a hedge replaces a lost `Forward`. A node that the load keeps far behind never hedges, so its command
+    /// would wait for ever. A timer alone would also repeat the commands that are decided in the slots that it lacks.
+    fn resend_lost_forwards(&mut self) {
+        if self.leader.is_some() || self.can_propose() {
+            self.commands.loss_check = None;
+            return;
+        }
+        let decided_through = self.log.decided_through();
+        if let Some((_, sent_by)) = self.commands.loss_check.take_if(|(slot, _)| *slot <= decided_through) {
+            self.commands.resend(sent_by);
+        }
+        let sent_by = self.now - self.config.timing.election_timeout;
+        if self.commands.loss_check.is_none() && self.commands.waiting_since().is_some_and(|since| since <= sent_by) {
+            self.commands.loss_check = self.peers_ahead().map(|(_, slot)| (slot, sent_by)).max();
         }
     }
 

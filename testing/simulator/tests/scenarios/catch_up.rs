@@ -21,6 +21,7 @@ scenarios! {
         a_slow_link_carries_each_chunk_once,
         a_link_that_stalls_carries_each_entry_once,
         a_source_that_is_many_heartbeats_away_is_not_taken_for_lost,
+        a_follower_that_stays_far_behind_sends_a_lost_write_again,
         catch_up_delays_no_commit,
     }
     multi_paxos("A Raft follower gets its entries only from the leader, and QuePaxa chooses its source by other rules.") {
@@ -164,6 +165,29 @@ fn a_source_that_is_many_heartbeats_away_is_not_taken_for_lost<P: MessageNames>(
         sim.run_for(Duration::from_secs(60));
         assert_eq!(lag(&sim), 0, "with a round trip of {round_trip_ms} ms");
     }
+}
+
+/// The load exceeds the rate of the only link to node 3. A QuePaxa node does not hedge so far behind.
+fn a_follower_that_stays_far_behind_sends_a_lost_write_again<P: MessageNames>() {
+    let mut sim = with_lagging_follower::<P>(400, snapshots(u64::MAX, 2000));
+    let leave_one_slow_link = |sim: &mut Sim<P>| {
+        reconnect(sim, &[]);
+        sim.disconnect(TWO, THREE);
+        sim.world.limit_rate(ONE, THREE, LINK_BYTES_PER_SECOND / 2);
+    };
+    leave_one_slow_link(&mut sim);
+    load(&mut sim, 100);
+    sim.world.cut(THREE, ONE);
+    let write = sim.append(THREE, "k", "x");
+    sim.run_for(Duration::from_millis(5));
+    leave_one_slow_link(&mut sim);
+    load(&mut sim, 2500);
+    assert!(lag(&sim) > 400, "node 3 is only {} entries behind", lag(&sim));
+    assert_eq!(sim.value(ONE, "k").as_deref(), Some("x"), "the write waits for node 3 to catch up");
+    reconnect(&mut sim, &[]);
+    sim.run(10);
+    assert!(sim.acknowledged(write));
+    assert_eq!(sim.value(THREE, "k").as_deref(), Some("x"));
 }
 
 /// Node 3 lacks entries for 3 s, of which 0.3 s are in flight. Node 1 needs it for a quorum, except in Raft: there a
