@@ -10,7 +10,7 @@ use crate::Rollback;
 use crate::ballot_index::BallotRange;
 use crate::engine::{EngineConfig, EngineStatus, LogRead, Outgoing, Recovered, Role, SendSnapshot};
 use crate::engine_info::EngineInfo;
-use crate::entry::{Payload, SharedEntry};
+use crate::entry::{Payload, Serial, SharedEntry};
 use crate::error::EngineError;
 use crate::hedged::DuplicateFilter;
 use crate::ids::{Ballot, LogId, LogIndex, LogReadId, NodeId, RequestId, WriteId};
@@ -176,8 +176,8 @@ pub trait Protocol: Debug + Send + Sized + 'static {
 
     /// Returns the commands that the protocol keeps because it [appends at any node](EngineInfo::appends_at_any_node),
     /// and of which no copy is among its committed entries or in its snapshot. Of the commands from before an installed
-    /// snapshot, only these are rejected if their era ends without them.
-    fn undecided_commands(&self) -> Vec<RequestId> {
+    /// snapshot, only those of this list that the snapshot lacks are rejected if their era ends without them.
+    fn undecided_commands(&self) -> Vec<(RequestId, Serial)> {
         Vec::new()
     }
 

@@ -70,8 +70,11 @@ impl Commands {
         self.list.is_empty()
     }
 
-    pub(crate) fn ids(&self) -> Vec<RequestId> {
-        self.list.iter().flatten().filter_map(|command| command.value.payload.request_id()).collect()
+    pub(crate) fn serials(&self) -> impl Iterator<Item = (RequestId, Serial)> {
+        self.list.iter().flatten().filter_map(|command| match command.value.payload {
+            Payload::Hedged { id, serial, .. } => Some((id, serial)),
+            _ => None,
+        })
     }
 
     fn push(&mut self, id: RequestId, data: Data, log_time: LogTime, after: LogIndex, now: MonoTime) {
@@ -102,10 +105,7 @@ impl Commands {
     }
 
     fn remove_if(&mut self, is_removed: impl Fn(RequestId, Serial) -> bool) {
-        let removed = self.list.iter().flatten().filter_map(|command| match command.value.payload {
-            Payload::Hedged { id, serial, .. } if is_removed(id, serial) => Some(serial.number),
-            _ => None,
-        });
+        let removed = self.serials().filter(|(id, serial)| is_removed(*id, *serial)).map(|(_, serial)| serial.number);
         removed.collect::<Vec<u64>>().into_iter().for_each(|number| drop(self.remove(number)));
     }
 
@@ -165,7 +165,7 @@ impl QuePaxaProtocol {
     /// the leader has decided the fence in a lower slot.
     pub(crate) fn replace_by_fence(&mut self, ids: &[RequestId], fence: RequestId) {
         let is_abandoned = |id: &RequestId| ids.binary_search(id).is_ok();
-        if !self.commands.ids().iter().any(is_abandoned) {
+        if !self.commands.serials().any(|(id, _)| is_abandoned(&id)) {
             return;
         }
         let earlier = self.commands.fence.replace(fence);
@@ -188,7 +188,7 @@ impl QuePaxaProtocol {
         if !self.is_connected() {
             self.commands.fence_wait = Some(self.now);
         } else if self.now.since(isolated_at) >= self.config.timing.election_timeout
-            || !self.commands.ids().into_iter().any(|id| self.commands.fence == Some(id))
+            || !self.commands.serials().any(|(id, _)| self.commands.fence == Some(id))
         {
             self.commands.fence_wait = None;
         }

@@ -111,7 +111,7 @@ use std::sync::Arc;
 use consensus_api::{
     Ballot, EngineConfig, EngineError, EngineInfo, EngineStatus, Lane, Leadership, LogIndex, LogReadId, LogTime,
     Membership, MonoTime, NodeId, Outgoing, Payload, Protocol, ProtocolInput, ProtocolOutput, QuorumView, ReadMode,
-    Recovered, Rejection, RequestId, Rollback, WriteId,
+    Recovered, Rejection, RequestId, Rollback, Serial, WriteId,
 };
 use engine_core::ProtocolEngine;
 use engine_core::detector::DiskActivity;
@@ -316,8 +316,8 @@ impl Protocol for QuePaxaProtocol {
         self.replace_by_fence(ids, fence);
     }
 
-    fn undecided_commands(&self) -> Vec<RequestId> {
-        self.commands.ids()
+    fn undecided_commands(&self) -> Vec<(RequestId, Serial)> {
+        self.commands.serials().collect()
     }
 
     /// Serves [`ReadMode::Index`] as a quorum read. A node that is isolated keeps the mode, so that the read is rejected

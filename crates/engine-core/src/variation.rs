@@ -15,7 +15,7 @@ use std::sync::Arc;
 use consensus_api::{
     EngineConfig, EngineError, EngineInfo, EngineName, EngineOption, EngineStatus, Leadership, LogId, LogIndex,
     LogTime, Membership, MonoTime, NodeId, Payload, Protocol, ProtocolInput, ProtocolOutput, QuorumView, ReadMode,
-    Recovered, Rejection, RequestId, Rollback,
+    Recovered, Rejection, RequestId, Rollback, Serial,
 };
 
 /// The messages of the variation `V`, which are the messages of its base protocol.
@@ -150,7 +150,7 @@ impl<V: Variation> Protocol for Varied<V> {
         self.base.abandon_commands(ids, fence);
     }
 
-    fn undecided_commands(&self) -> Vec<RequestId> {
+    fn undecided_commands(&self) -> Vec<(RequestId, Serial)> {
         self.base.undecided_commands()
     }
 

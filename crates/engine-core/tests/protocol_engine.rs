@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::{
-    Ballot, Data, Engine, EngineConfig, EngineError, EngineInfo, EngineStatus, Entry, Input, Leadership, LogIndex,
-    LogTime, Membership, MonoTime, NodeId, Payload, Protocol, ProtocolInput, ProtocolOutput, ReadMode, ReadReady,
-    ReadState, Recovered, Rejected, Rejection, RequestId, Role, Serial, SharedEntry,
+    AppliedMembership, Ballot, Data, DuplicateFilter, Engine, EngineConfig, EngineError, EngineInfo, EngineStatus,
+    Entry, Era, Input, Leadership, LogId, LogIndex, LogTime, Membership, MonoTime, NodeId, Payload, Protocol,
+    ProtocolInput, ProtocolOutput, ReadMode, ReadReady, ReadState, Recovered, Rejected, Rejection, RequestId, Role,
+    Serial, SharedEntry,
 };
 use engine_core::EngineMessage;
 use engine_core::forwarding::{AdminRequest, Forwarded, Proposal};
@@ -16,9 +17,10 @@ use engine_core::log_writer::LogWriter;
 use serde::{Deserialize, Serialize};
 use testkit::node::{Disk, ProtocolNode, ballot, config, members, request, voters};
 
-/// A protocol that changes its leader, commit index and read index on request.
+/// A protocol that changes its leader, commit index and read index on request. With `KEEPS`, it keeps the commands of any
+/// node, and decides them all when it gets a snapshot.
 #[derive(Debug)]
-struct Scripted {
+struct Scripted<const KEEPS: bool = false> {
     config: EngineConfig,
     now: MonoTime,
     members: Arc<Membership>,
@@ -27,6 +29,7 @@ struct Scripted {
     last: LogIndex,
     writer: LogWriter,
     batches: Vec<(u64, ReadMode)>,
+    undecided: Vec<(RequestId, Serial)>,
     output: ProtocolOutput<Script>,
 }
 
@@ -38,12 +41,15 @@ enum Script {
     ConfirmRead(LogIndex),
 }
 
-impl Protocol for Scripted {
+impl<const KEEPS: bool> Protocol for Scripted<KEEPS> {
     type Message = Script;
-    const ENGINES: &'static [EngineInfo] =
-        &[EngineInfo { reads: &[ReadMode::Index, ReadMode::Lease, ReadMode::Log], ..EngineInfo::new("scripted") }];
+    const ENGINES: &'static [EngineInfo] = &[EngineInfo {
+        reads: &[ReadMode::Index, ReadMode::Lease, ReadMode::Log],
+        appends_at_any_node: KEEPS,
+        ..EngineInfo::new("scripted")
+    }];
 
-    fn recover(config: EngineConfig, recovered: Recovered, now: MonoTime) -> Result<Scripted, EngineError> {
+    fn recover(config: EngineConfig, recovered: Recovered, now: MonoTime) -> Result<Self, EngineError> {
         Ok(Scripted {
             now,
             members: recovered.membership.latest,
@@ -52,6 +58,7 @@ impl Protocol for Scripted {
             last: recovered.log.ballots.last().unwrap_or_default(),
             writer: LogWriter::default(),
             batches: Vec::new(),
+            undecided: Vec::new(),
             output: ProtocolOutput::default(),
             config,
         })
@@ -76,6 +83,7 @@ impl Protocol for Scripted {
                 self.output.read_states.push(ReadState { context: self.batches.remove(0).0, index });
             }
             ProtocolInput::ReadIndex { context, mode } => self.batches.push((context, mode)),
+            ProtocolInput::SnapshotInstalled { .. } => self.undecided.clear(),
             ProtocolInput::StepDown => self.ballot.node = NodeId::NONE,
             _ => {}
         }
@@ -84,6 +92,10 @@ impl Protocol for Scripted {
     fn append(&mut self, payload: Payload, log_time: LogTime) -> Result<(), Rejection> {
         if self.last.0 >= self.config.limits.uncommitted_entries_max as u64 {
             return Err(Rejection::Busy);
+        }
+        if KEEPS && let Payload::Command { id, .. } = payload {
+            self.undecided.push((id, Serial { number: id.sequence - 1, ..Serial::default() }));
+            return Ok(());
         }
         self.last = self.last.next();
         self.writer.put(SharedEntry::new(Entry { index: self.last, ballot: self.ballot, log_time, payload }));
@@ -117,6 +129,10 @@ impl Protocol for Scripted {
             is_changing: false,
             progress: [(NodeId(2), LogIndex(1)), (NodeId(3), LogIndex(2))].into(),
         }
+    }
+
+    fn undecided_commands(&self) -> Vec<(RequestId, Serial)> {
+        self.undecided.clone()
     }
 
     fn is_active(&self, peer: NodeId) -> bool {
@@ -215,6 +231,26 @@ fn a_copy_that_arrives_after_a_restart_is_ignored() {
     node.step(Input::Campaign);
     node.receive_forwarded(2, proposal(ballot, 1));
     assert_eq!((node.last(), forwarded(&mut node)), (1, vec![]));
+}
+
+/// The protocol decides the second command above the StopSign of its era, so that command is never emitted.
+#[test]
+fn the_end_of_an_era_rejects_exactly_the_commands_that_a_snapshot_has_lacked() {
+    let mut node = ProtocolNode::<Scripted<true>>::blank(2);
+    node.receive(1, Script::SetLeader(ballot(5, 1)));
+    node.propose(1);
+    node.propose(2);
+    let mut duplicates = DuplicateFilter::default();
+    let contained = Payload::Hedged { id: request(2, 1), data: Data::from("value"), serial: Serial::default() };
+    assert!(duplicates.admit(LogIndex(3), &contained));
+    let (base, membership) =
+        (LogId { index: LogIndex(3), ballot: ballot(5, 1) }, AppliedMembership::initial(Arc::new(node.membership())));
+    node.step(Input::SnapshotInstalled { base, log_time: LogTime::default(), membership, duplicates });
+    node.receive(1, Script::SetLeader(ballot(Era::FIRST.next(0).first_ballot().round, 1)));
+    assert_eq!(
+        node.rejected,
+        [Rejected { id: request(2, 2), reason: Rejection::NotLeader { leader: Some(NodeId(1)) } }]
+    );
 }
 
 #[test]

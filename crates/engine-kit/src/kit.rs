@@ -17,7 +17,7 @@ use std::time::Duration;
 use consensus_api::{
     EngineConfig, EngineError, EngineInfo, EngineStatus, Leadership, LogIndex, LogRead, LogReadId, LogTime, Membership,
     MonoTime, NodeId, Outgoing, Payload, Protocol, ProtocolInput, ProtocolOutput, ReadMode, Recovered, Rejection,
-    RequestId, WriteId,
+    RequestId, Serial, WriteId,
 };
 use engine_core::detector::DiskActivity;
 use engine_core::quorum_reads::QuorumReads;
@@ -167,8 +167,8 @@ impl<R: Rules> Protocol for Kit<R> {
         Ok(())
     }
 
-    fn undecided_commands(&self) -> Vec<RequestId> {
-        self.proposals.own_ids()
+    fn undecided_commands(&self) -> Vec<(RequestId, Serial)> {
+        self.proposals.own_serials()
     }
 
     fn abandon_commands(&mut self, ids: &[RequestId], fence: RequestId) {

@@ -49,8 +49,9 @@ impl HedgedCommands {
     }
 
     /// Keeps the commands pending that a snapshot has left undecided, so that the end of their era still rejects them.
-    pub(super) fn keep_pending(&mut self, before: &HedgedCommands, undecided: Vec<RequestId>) {
-        self.pending.extend(undecided.into_iter().filter_map(|id| Some((id, *before.pending.get(&id)?))));
+    pub(super) fn keep_pending(&mut self, before: &HedgedCommands, undecided: Vec<(RequestId, Serial)>) {
+        let lacking = undecided.into_iter().filter(|(id, serial)| !self.duplicates.refuses(*id, *serial));
+        self.pending.extend(lacking.filter_map(|(id, _)| Some((id, *before.pending.get(&id)?))));
     }
 }
 

@@ -319,8 +319,9 @@ impl<P: Protocol> ProtocolEngine<P> {
         self.effects.committed.clear();
         self.kept.on_snapshot(&duplicates);
         let before = std::mem::replace(&mut self.hedged, HedgedCommands::after(duplicates.clone()));
-        self.step_protocol(ProtocolInput::SnapshotInstalled { base, membership, duplicates });
+        // After the step, the list would lack a command that the protocol has just decided above a StopSign, where it is void.
         self.hedged.keep_pending(&before, self.protocol.undecided_commands());
+        self.step_protocol(ProtocolInput::SnapshotInstalled { base, membership, duplicates });
     }
 
     fn compact_through(&mut self, base: LogIndex) {

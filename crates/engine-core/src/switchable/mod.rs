@@ -56,8 +56,8 @@ use std::sync::Arc;
 use consensus_api::{
     AppliedMembership, Ballot, EngineConfig, EngineError, EngineInfo, EngineName, EngineSet, EngineStatus, Era,
     Leadership, LogId, LogIndex, LogTime, Membership, MonoTime, NodeId, Payload, Protocol, ProtocolInput,
-    ProtocolOutput, QuorumView, ReadMode, Recovered, Rejection, RequestId, Role, Rollback, SharedEntry, Write, WriteId,
-    WriteQuorum, decode_ballot, encode_ballot,
+    ProtocolOutput, QuorumView, ReadMode, Recovered, Rejection, RequestId, Role, Rollback, Serial, SharedEntry, Write,
+    WriteId, WriteQuorum, decode_ballot, encode_ballot,
 };
 
 use self::catch_up::{CatchUp, LaggingPeers};
@@ -215,7 +215,7 @@ impl<A: Protocol, B: Protocol, C: Protocol> Protocol for Switchable<A, B, C> {
         dispatch!(&mut self.running, it => it.abandon_commands(ids, fence));
     }
 
-    fn undecided_commands(&self) -> Vec<RequestId> {
+    fn undecided_commands(&self) -> Vec<(RequestId, Serial)> {
         dispatch!(&self.running, it => it.undecided_commands())
     }
 

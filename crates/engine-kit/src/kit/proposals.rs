@@ -54,8 +54,12 @@ impl Proposals {
         self.change.filter(|id| self.pending.contains_key(id))
     }
 
-    pub(super) fn own_ids(&self) -> Vec<RequestId> {
-        self.ids_where(|proposal| proposal.number.is_some())
+    pub(super) fn own_serials(&self) -> Vec<(RequestId, Serial)> {
+        let own = |proposal: &Proposal| match *proposal.value.payload {
+            Payload::Hedged { id, serial, .. } if proposal.number.is_some() => Some((id, serial)),
+            _ => None,
+        };
+        self.pending.values().filter_map(own).collect()
     }
 
     fn ids_where(&self, selects: impl Fn(&Proposal) -> bool) -> Vec<RequestId> {

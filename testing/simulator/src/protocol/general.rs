@@ -8,7 +8,7 @@ use std::sync::Arc;
 use consensus_api::{
     EngineConfig, EngineError, EngineInfo, EngineStatus, Leadership, LogId, LogIndex, LogTime, Membership, MonoTime,
     NodeId, Payload, Protocol, ProtocolInput, ProtocolOutput, QuorumView, ReadMode, Recovered, Rejection, RequestId,
-    Rollback, codec,
+    Rollback, Serial, codec,
 };
 
 use super::{CarriedEntries, DescribedProtocol, DurableClaims, Family, Invariant, InvariantError, Sending};
@@ -100,7 +100,7 @@ impl<P: Protocol, I: 'static> Protocol for General<P, I> {
         self.0.transfer_leadership(to)
     }
 
-    fn undecided_commands(&self) -> Vec<RequestId> {
+    fn undecided_commands(&self) -> Vec<(RequestId, Serial)> {
         self.0.undecided_commands()
     }
 
