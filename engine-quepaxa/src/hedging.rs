@@ -9,10 +9,11 @@
 //! The [delay δ](crate::hedging_delay) only saves work: any value is safe and live. Both attempts may succeed, so the commands are
 //! [`Payload::Hedged`]. A command stays here through all changes of leader, until its caller gives up.
 //!
-//! A node that is far behind does not hedge. It forwards a late command again once it has fetched the slots that could
-//! hold it.
+//! A node that is far behind does not hedge. It detects a lost command as TCP does (RACK-TLP, RFC 8985): a later command
+//! is decided first.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 use std::time::Duration;
 
 use consensus_api::{
@@ -36,8 +37,10 @@ pub(crate) struct Commands {
     unsent_from: u64,
     // The last slot that this node drives for a command. It is zero once that slot is decided.
     last_hedged: LogIndex,
-    // While the node is far behind: a slot, and a time that is an election timeout before a peer had decided that slot.
-    loss_check: Option<(LogIndex, MonoTime)>,
+    // The newest command that was decided since the last search for lost commands, and when it was first sent.
+    newest_decided: Option<(u64, MonoTime)>,
+    // The earliest time at which late commands are repeated without a sign of their loss.
+    probe_at: MonoTime,
     // The newest fence, which makes the earlier fences needless.
     fence: Option<RequestId>,
     // When the node was last isolated, while its proposer waits for the leader to decide a fence.
@@ -48,6 +51,7 @@ pub(crate) struct Commands {
 struct Command {
     value: Value,
     appended_at: MonoTime,
+    first_sent_at: Option<MonoTime>,
     state: CommandState,
 }
 
@@ -82,7 +86,12 @@ impl Commands {
         let serial = Serial { number, pending_from: self.first_number, after };
         let value = Value { log_time, payload: Payload::Hedged { id, data, serial } };
         self.bytes += value.size_bytes();
-        self.list.push_back(Some(Command { value, appended_at: now, state: CommandState::Unsent }));
+        self.list.push_back(Some(Command {
+            value,
+            appended_at: now,
+            first_sent_at: None,
+            state: CommandState::Unsent,
+        }));
     }
 
     fn has_capacity(&self, limits: &Limits) -> bool {
@@ -120,11 +129,35 @@ impl Commands {
         self.unsent_from = 0;
     }
 
-    /// Sends the commands again that were sent by this time and are not hedged, because the leader may not have had them.
-    pub(crate) fn resend(&mut self, sent_by: MonoTime) {
-        let is_due = |command: &&mut Command| matches!(command.state, CommandState::Sent(at) if at <= sent_by);
-        self.list.iter_mut().flatten().filter(is_due).for_each(|command| command.state = CommandState::Unsent);
+    /// Sends the commands that are not hedged again, because the leader may not have had them.
+    pub(crate) fn resend(&mut self) {
+        let sent = self.list.iter_mut().flatten().filter(|command| matches!(command.state, CommandState::Sent(_)));
+        sent.for_each(|command| command.state = CommandState::Unsent);
         self.unsent_from = 0;
+    }
+
+    /// Sends the commands with these numbers again, if they were last sent by this time. Returns their ids.
+    fn resend_range(&mut self, numbers: Range<u64>, sent_by: MonoTime) -> Vec<RequestId> {
+        let [start, end] = [numbers.start, numbers.end].map(|number| number.saturating_sub(self.first_number) as usize);
+        let mut ids = Vec::new();
+        for command in self.list.iter_mut().take(end).skip(start).flatten() {
+            if matches!(command.state, CommandState::Sent(at) if at <= sent_by) {
+                command.state = CommandState::Unsent;
+                self.unsent_from = self.unsent_from.min(numbers.start);
+                ids.extend(command.value.payload.request_id());
+            }
+        }
+        ids
+    }
+
+    /// Sends the oldest and the newest command again if they have waited for `timeout`, at most once in that time.
+    fn probe(&mut self, now: MonoTime, timeout: Duration) {
+        let Some(last) = self.list.iter().rposition(Option::is_some).filter(|_| now >= self.probe_at) else { return };
+        for number in [self.first_number, self.first_number + last as u64] {
+            if !self.resend_range(number..number + 1, now - timeout).is_empty() {
+                self.probe_at = now + timeout;
+            }
+        }
     }
 
     fn take_unsent(&mut self, now: MonoTime) -> Vec<Value> {
@@ -133,6 +166,7 @@ impl Commands {
         let unsent = self.list.range_mut(skipped as usize..).flatten().filter(|it| it.state == CommandState::Unsent);
         let send = |command: &mut Command| {
             command.state = CommandState::Sent(now);
+            command.first_sent_at.get_or_insert(now);
             command.value.clone()
         };
         unsent.map(send).collect()
@@ -192,6 +226,24 @@ impl QuePaxaProtocol {
         {
             self.commands.fence_wait = None;
         }
+    }
+
+    /// Replaces the lost `Forward`s of a node that does not hedge, and that the load may keep far behind for ever.
+    ///
+    /// A late command may be decided in the slots that the node lacks, or wait on a slow link, which copies would fill. So
+    /// a timer repeats only two commands: the newest, whose decision reveals the loss of the others, and the oldest, since
+    /// under a steady load the newest is never late.
+    pub(crate) fn resend_lost_commands(&mut self) {
+        let decided = self.commands.newest_decided.take();
+        if self.leader.is_some() || self.can_propose() {
+            return;
+        }
+        if let Some((number, first_sent_at)) = decided {
+            let lost = self.commands.resend_range(0..number, first_sent_at);
+            // The receiver would drop the whole message for a command whose bytes it lacks.
+            self.route_to_leader().into_iter().for_each(|peer| self.large_commands.on_lacks(peer, &lost));
+        }
+        self.commands.probe(self.now, self.config.timing.election_timeout);
     }
 
     /// Gives the unsent commands to the leader, if there is one.
@@ -297,6 +349,8 @@ impl QuePaxaProtocol {
         let mut latency = None;
         for OwnDecision { number, is_leaders } in std::mem::take(&mut self.log.own_decisions) {
             let Some(command) = self.commands.remove(number) else { continue };
+            let decided = command.first_sent_at.map(|at| (number, at));
+            self.commands.newest_decided = self.commands.newest_decided.max(decided);
             if let CommandState::Hedged(slot) = command.state {
                 self.proposer.release(slot, &command.value);
             }
@@ -307,24 +361,6 @@ impl QuePaxaProtocol {
         latency.into_iter().for_each(|latency| self.delay.observe_commit(latency));
         if self.commands.last_hedged > LogIndex::ZERO {
             self.retry_lost_commands();
-        }
-        self.resend_lost_forwards();
-    }
-
-    /// Elsewhere a hedge replaces a lost `Forward`. A node that the load keeps far behind never hedges, so its command
-    /// would wait for ever. A timer alone would also repeat the commands that are decided in the slots that it lacks.
-    fn resend_lost_forwards(&mut self) {
-        if self.leader.is_some() || self.can_propose() {
-            self.commands.loss_check = None;
-            return;
-        }
-        let decided_through = self.log.decided_through();
-        if let Some((_, sent_by)) = self.commands.loss_check.take_if(|(slot, _)| *slot <= decided_through) {
-            self.commands.resend(sent_by);
-        }
-        let sent_by = self.now - self.config.timing.election_timeout;
-        if self.commands.loss_check.is_none() && self.commands.waiting_since().is_some_and(|since| since <= sent_by) {
-            self.commands.loss_check = self.peers_ahead().map(|(_, slot)| (slot, sent_by)).max();
         }
     }
 

@@ -387,6 +387,7 @@ impl QuePaxaProtocol {
     fn propose_all(&mut self) {
         self.update_fence_wait();
         loop {
+            self.resend_lost_commands();
             self.send_commands();
             self.check_hedge_timer();
             self.check_read_wait_timer();

@@ -155,7 +155,7 @@ impl QuePaxaProtocol {
         self.leader_expires_at = if state.leads { self.now + self.config.timing.election_timeout } else { self.now };
         // The leader drops commands that arrive before it has entered its epoch.
         if state.leads && std::mem::replace(&mut self.leader_heard_in, epoch) != epoch {
-            self.commands.resend(self.now);
+            self.commands.resend();
         }
     }
 

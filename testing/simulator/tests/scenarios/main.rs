@@ -60,6 +60,7 @@ mod disks;
 mod durability;
 mod election;
 mod expiry;
+mod far_behind;
 mod fault_plans;
 mod flow;
 mod forwarding;
