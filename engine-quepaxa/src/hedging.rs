@@ -13,7 +13,6 @@
 //! is decided first.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::Range;
 use std::time::Duration;
 
 use consensus_api::{
@@ -37,8 +36,8 @@ pub(crate) struct Commands {
     unsent_from: u64,
     // The last slot that this node drives for a command. It is zero once that slot is decided.
     last_hedged: LogIndex,
-    // The newest command that was decided since the last search for lost commands, and when it was first sent.
-    newest_decided: Option<(u64, MonoTime)>,
+    // The newest command that was decided since the last search for lost commands, when it was first sent, and its peer.
+    newest_decided: Option<(u64, MonoTime, NodeId)>,
     // The earliest time at which late commands are repeated without a sign of their loss.
     probe_at: MonoTime,
     // The newest fence, which makes the earlier fences needless.
@@ -52,6 +51,8 @@ struct Command {
     value: Value,
     appended_at: MonoTime,
     first_sent_at: Option<MonoTime>,
+    // The leader or the relay that was last sent the command.
+    sent_to: NodeId,
     state: CommandState,
 }
 
@@ -90,6 +91,7 @@ impl Commands {
             value,
             appended_at: now,
             first_sent_at: None,
+            sent_to: NodeId::NONE,
             state: CommandState::Unsent,
         }));
     }
@@ -136,36 +138,26 @@ impl Commands {
         self.unsent_from = 0;
     }
 
-    /// Sends the commands with these numbers again, if they were last sent by this time. Returns their ids.
-    fn resend_range(&mut self, numbers: Range<u64>, sent_by: MonoTime) -> Vec<RequestId> {
-        let [start, end] = [numbers.start, numbers.end].map(|number| number.saturating_sub(self.first_number) as usize);
-        let mut ids = Vec::new();
-        for command in self.list.iter_mut().take(end).skip(start).flatten() {
-            if matches!(command.state, CommandState::Sent(at) if at <= sent_by) {
-                command.state = CommandState::Unsent;
-                self.unsent_from = self.unsent_from.min(numbers.start);
-                ids.extend(command.value.payload.request_id());
-            }
-        }
-        ids
+    /// Returns the commands that have waited for the leader since this time or longer, with their numbers.
+    fn sent_by(&self, time: MonoTime) -> impl Iterator<Item = (u64, &Command)> {
+        let commands = (self.first_number..).zip(&self.list).filter_map(|(number, it)| Some((number, it.as_ref()?)));
+        commands.filter(move |(_, command)| matches!(command.state, CommandState::Sent(at) if at <= time))
     }
 
-    /// Sends the oldest and the newest command again if they have waited for `timeout`, at most once in that time.
-    fn probe(&mut self, now: MonoTime, timeout: Duration) {
-        let Some(last) = self.list.iter().rposition(Option::is_some).filter(|_| now >= self.probe_at) else { return };
-        for number in [self.first_number, self.first_number + last as u64] {
-            if !self.resend_range(number..number + 1, now - timeout).is_empty() {
-                self.probe_at = now + timeout;
-            }
-        }
+    /// Returns the numbers of the oldest and the newest command, if they were sent by this time.
+    fn probes(&self, time: MonoTime) -> Vec<u64> {
+        let state = |place: usize| self.list[place].as_ref().map(|command| command.state);
+        let is_late = |place: &usize| matches!(state(*place), Some(CommandState::Sent(at)) if at <= time);
+        let ends = self.list.iter().rposition(Option::is_some).map(|last| BTreeSet::from([0, last]));
+        ends.into_iter().flatten().filter(is_late).map(|place| self.first_number + place as u64).collect()
     }
 
-    fn take_unsent(&mut self, now: MonoTime) -> Vec<Value> {
+    fn take_unsent(&mut self, now: MonoTime, to: NodeId) -> Vec<Value> {
         let next_number = self.first_number + self.list.len() as u64;
         let skipped = std::mem::replace(&mut self.unsent_from, next_number).saturating_sub(self.first_number);
         let unsent = self.list.range_mut(skipped as usize..).flatten().filter(|it| it.state == CommandState::Unsent);
         let send = |command: &mut Command| {
-            command.state = CommandState::Sent(now);
+            (command.state, command.sent_to) = (CommandState::Sent(now), to);
             command.first_sent_at.get_or_insert(now);
             command.value.clone()
         };
@@ -238,12 +230,44 @@ impl QuePaxaProtocol {
         if self.leader.is_some() || self.can_propose() {
             return;
         }
-        if let Some((number, first_sent_at)) = decided {
-            let lost = self.commands.resend_range(0..number, first_sent_at);
+        if let Some((number, first_sent_at, peer)) = decided {
+            // Each relay has its own queue, so a command may overtake those of another relay.
+            let lost = self.commands.sent_by(first_sent_at).take_while(|(earlier, _)| *earlier < number);
+            let lost = lost.filter(|(_, command)| command.sent_to == peer);
+            let (numbers, ids): (Vec<_>, Vec<_>) =
+                lost.filter_map(|(number, it)| Some((number, it.value.payload.request_id()?))).unzip();
             // The receiver would drop the whole message for a command whose bytes it lacks.
-            self.route_to_leader().into_iter().for_each(|peer| self.large_commands.on_lacks(peer, &lost));
+            self.large_commands.on_lacks(peer, &ids);
+            self.forward_again(&numbers);
         }
-        self.commands.probe(self.now, self.config.timing.election_timeout);
+        let timeout = self.config.timing.election_timeout;
+        if self.now >= self.commands.probe_at {
+            let probes = self.commands.probes(self.now - timeout);
+            if !probes.is_empty() {
+                self.commands.probe_at = self.now + timeout;
+                self.forward_again(&probes);
+            }
+        }
+    }
+
+    /// Forwards these commands again. Each keeps its peer if possible, since another would need its bytes again.
+    fn forward_again(&mut self, numbers: &[u64]) {
+        let Some(route) = self.route_to_leader() else { return };
+        let mut values = BTreeMap::<NodeId, Vec<Value>>::new();
+        for number in numbers {
+            let place = (number - self.commands.first_number) as usize;
+            let kept = self.commands.list[place].as_ref().map(|it| it.sent_to).filter(|peer| self.can_relay(*peer));
+            let Some(command) = &mut self.commands.list[place] else { continue };
+            (command.state, command.sent_to) = (CommandState::Sent(self.now), kept.unwrap_or(route));
+            values.entry(command.sent_to).or_default().push(command.value.clone());
+        }
+        values.into_iter().for_each(|(to, values)| self.forward(to, values));
+    }
+
+    fn forward(&mut self, to: NodeId, values: Vec<Value>) {
+        for batch in batches(values, self.config.limits.message_bytes_max, Value::size_bytes) {
+            self.send(to, Body::Forward(batch));
+        }
     }
 
     /// Gives the unsent commands to the leader, if there is one.
@@ -251,15 +275,12 @@ impl QuePaxaProtocol {
         if self.commands.fence_wait.is_some() && self.leader.is_none() && self.route_to_leader().is_none() {
             return;
         }
-        let values = self.commands.take_unsent(self.now);
+        let route = if self.leader.is_some() { None } else { self.route_to_leader() };
+        let values = self.commands.take_unsent(self.now, route.unwrap_or(NodeId::NONE));
         if let Some(leader) = &mut self.leader {
             values.into_iter().for_each(|value| leader.enqueue(value));
-        } else if !values.is_empty()
-            && let Some(to) = self.route_to_leader()
-        {
-            for batch in batches(values, self.config.limits.message_bytes_max, Value::size_bytes) {
-                self.send(to, Body::Forward(batch));
-            }
+        } else if let Some(to) = route {
+            self.forward(to, values);
         }
     }
 
@@ -349,7 +370,7 @@ impl QuePaxaProtocol {
         let mut latency = None;
         for OwnDecision { number, is_leaders } in std::mem::take(&mut self.log.own_decisions) {
             let Some(command) = self.commands.remove(number) else { continue };
-            let decided = command.first_sent_at.map(|at| (number, at));
+            let decided = command.first_sent_at.map(|at| (number, at, command.sent_to));
             self.commands.newest_decided = self.commands.newest_decided.max(decided);
             if let CommandState::Hedged(slot) = command.state {
                 self.proposer.release(slot, &command.value);

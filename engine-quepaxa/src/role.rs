@@ -69,14 +69,19 @@ impl QuePaxaProtocol {
     /// heard proves nothing about the opposite direction, so a leader that does not respond is the last choice.
     pub(crate) fn route_to_leader(&self) -> Option<NodeId> {
         let timeout = self.config.timing.election_timeout;
-        let has_leader = |(node, peer): &(&NodeId, &Peer)| peer.state.has_leader && self.has_responded(**node, timeout);
         // The peers take turns, because a peer may have the same fault.
         let relay = || {
-            let mut relays = self.peers.iter().filter(has_leader).map(|(node, _)| *node);
+            let mut relays = self.peers.keys().copied().filter(|node| self.can_relay(*node));
             let turn = u128::from(self.now.micros) / timeout.as_micros();
             relays.nth(turn.checked_rem(relays.clone().count() as u128)? as usize)
         };
         self.followed().filter(|leader| self.has_responded(*leader, timeout)).or_else(relay).or(self.followed())
+    }
+
+    /// Returns whether the peer responds, and leads or has a leader.
+    pub(crate) fn can_relay(&self, node: NodeId) -> bool {
+        self.peers.get(&node).is_some_and(|peer| peer.state.has_leader)
+            && self.has_responded(node, self.config.timing.election_timeout)
     }
 
     /// Returns whether a request at this node has a prospect of success.

@@ -12,7 +12,7 @@ use super::sim::{ONE, Sim, THREE, TWO, frequent_snapshots};
 const STEP: Duration = Duration::from_millis(5);
 const UPLINK_BYTES_PER_SECOND: u64 = 50_000;
 
-/// A cluster in which node 3 reaches only node 2, and fetches one page in each round trip of 40 ms.
+/// A cluster in which node 3 reaches the leader only through slow links to other nodes, and fetches one page in each round trip of 40 ms.
 struct FarBehind {
     sim: Sim<QuePaxa>,
     /// By how many entries the puts at node 1 are ahead of node 3.
@@ -21,10 +21,10 @@ struct FarBehind {
 }
 
 impl FarBehind {
-    fn by(lag: u64) -> FarBehind {
+    fn new(nodes: u64, lag: u64) -> FarBehind {
         let limits = Limits::default().with(|it| (it.message_bytes_max, it.inflight_bytes_max) = (16_000, 16_000));
         let snapshots = frequent_snapshots(u64::MAX);
-        let mut sim = Sim::<QuePaxa>::running_with(WorldConfig { snapshots, limits, ..WorldConfig::default() });
+        let mut sim = Sim::<QuePaxa>::running_with(WorldConfig { nodes, snapshots, limits, ..WorldConfig::default() });
         sim.campaign(ONE);
         sim.run(1);
         sim.isolate(THREE);
@@ -41,7 +41,9 @@ impl FarBehind {
         self.sim.world.restore_links();
         self.sim.world.set_links(LinkFaults { in_order: true, delay, ..self.sim.links() });
         self.sim.disconnect(ONE, THREE);
-        self.sim.world.limit_rate(THREE, TWO, UPLINK_BYTES_PER_SECOND);
+        for peer in self.sim.world.ids().into_iter().filter(|peer| *peer != THREE) {
+            self.sim.world.limit_rate(THREE, peer, UPLINK_BYTES_PER_SECOND);
+        }
     }
 
     fn run_steps(&mut self, steps: u32) {
@@ -70,7 +72,7 @@ impl FarBehind {
 #[test]
 fn small_and_large_writes_that_are_lost_together_are_sent_again_together() {
     for lag in [360, 500, 1000] {
-        let mut cluster = FarBehind::by(lag);
+        let mut cluster = FarBehind::new(3, lag);
         cluster.sim.world.cut(THREE, TWO);
         let writes = Vec::from_iter([1, 1500].repeat(20).into_iter().map(|bytes| cluster.write(bytes)));
         cluster.sim.run_for(STEP);
@@ -83,7 +85,7 @@ fn small_and_large_writes_that_are_lost_together_are_sent_again_together() {
 /// The burst takes 4 s on the link, and the later writes use 60 % of it. Copies of all late writes would fill it.
 #[test]
 fn writes_that_wait_on_a_slow_link_are_not_taken_for_lost() {
-    let mut cluster = FarBehind::by(400);
+    let mut cluster = FarBehind::new(3, 400);
     let mut writes = Vec::from_iter((0..200).map(|_| cluster.write(900)));
     for _ in 0..600 {
         writes.push(cluster.write(900));
@@ -91,4 +93,19 @@ fn writes_that_wait_on_a_slow_link_are_not_taken_for_lost() {
     }
     cluster.run_steps(600);
     cluster.assert_acknowledged(&writes);
+}
+
+/// The three relays take turns, so small writes overtake each other, and only one relay has the bytes of a large write.
+#[test]
+fn writes_that_wait_for_different_relays_are_not_taken_for_lost() {
+    for (value_bytes, interval_steps) in [(1000, 2), (50_000, 150)] {
+        let mut cluster = FarBehind::new(5, 1000);
+        let mut writes = Vec::from_iter((0..200).map(|_| cluster.write(1000)));
+        for _ in 0..6000 / interval_steps {
+            writes.push(cluster.write(value_bytes));
+            cluster.run_steps(interval_steps);
+        }
+        cluster.run_steps(1600);
+        cluster.assert_acknowledged(&writes);
+    }
 }
