@@ -36,6 +36,7 @@ struct Scripted<const KEEPS: bool = false> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Script {
     SetLeader(Ballot),
+    SetLast(LogIndex),
     Commit(LogIndex),
     /// The oldest batch of reads has this index.
     ConfirmRead(LogIndex),
@@ -78,6 +79,7 @@ impl<const KEEPS: bool> Protocol for Scripted<KEEPS> {
             ProtocolInput::Message { message: Script::SetLeader(ballot), .. } => {
                 (self.ballot, self.leads_until) = (ballot, MonoTime::NEVER);
             }
+            ProtocolInput::Message { message: Script::SetLast(index), .. } => self.last = index,
             ProtocolInput::Message { message: Script::Commit(index), .. } => self.output.commit_index = index,
             ProtocolInput::Message { message: Script::ConfirmRead(index), .. } => {
                 self.output.read_states.push(ReadState { context: self.batches.remove(0).0, index });
@@ -94,7 +96,7 @@ impl<const KEEPS: bool> Protocol for Scripted<KEEPS> {
             return Err(Rejection::Busy);
         }
         if KEEPS && let Payload::Command { id, .. } = payload {
-            self.undecided.push((id, Serial { number: id.sequence - 1, ..Serial::default() }));
+            self.undecided.push((id, Serial { number: id.sequence - 1, pending_from: 0, after: self.last }));
             return Ok(());
         }
         self.last = self.last.next();
@@ -233,6 +235,24 @@ fn a_copy_that_arrives_after_a_restart_is_ignored() {
     assert_eq!((node.last(), forwarded(&mut node)), (1, vec![]));
 }
 
+/// Installs a snapshot of the first era that ends with the first command of node 2, at index 3.
+fn install_first_command(node: &mut ProtocolNode<Scripted<true>>) {
+    let mut duplicates = DuplicateFilter::default();
+    let contained = Payload::Hedged { id: request(2, 1), data: Data::from("value"), serial: Serial::default() };
+    assert!(duplicates.admit(LogIndex(3), &contained));
+    let (base, membership) =
+        (LogId { index: LogIndex(3), ballot: ballot(5, 1) }, AppliedMembership::initial(Arc::new(node.membership())));
+    node.step(Input::SnapshotInstalled { base, log_time: LogTime::default(), membership, duplicates });
+}
+
+fn enter(era: Era) -> Script {
+    Script::SetLeader(ballot(era.first_ballot().round, 1))
+}
+
+fn lost_with_its_era(sequence: u64) -> Rejected {
+    Rejected { id: request(2, sequence), reason: Rejection::NotLeader { leader: Some(NodeId(1)) } }
+}
+
 /// The protocol decides the second command above the StopSign of its era, so that command is never emitted.
 #[test]
 fn the_end_of_an_era_rejects_exactly_the_commands_that_a_snapshot_has_lacked() {
@@ -240,17 +260,21 @@ fn the_end_of_an_era_rejects_exactly_the_commands_that_a_snapshot_has_lacked() {
     node.receive(1, Script::SetLeader(ballot(5, 1)));
     node.propose(1);
     node.propose(2);
-    let mut duplicates = DuplicateFilter::default();
-    let contained = Payload::Hedged { id: request(2, 1), data: Data::from("value"), serial: Serial::default() };
-    assert!(duplicates.admit(LogIndex(3), &contained));
-    let (base, membership) =
-        (LogId { index: LogIndex(3), ballot: ballot(5, 1) }, AppliedMembership::initial(Arc::new(node.membership())));
-    node.step(Input::SnapshotInstalled { base, log_time: LogTime::default(), membership, duplicates });
-    node.receive(1, Script::SetLeader(ballot(Era::FIRST.next(0).first_ballot().round, 1)));
-    assert_eq!(
-        node.rejected,
-        [Rejected { id: request(2, 2), reason: Rejection::NotLeader { leader: Some(NodeId(1)) } }]
-    );
+    install_first_command(&mut node);
+    node.receive(1, enter(Era::FIRST.next(0)));
+    assert_eq!(node.rejected, [lost_with_its_era(2)]);
+}
+
+/// Each era numbers its commands from zero, so the snapshot's filter has seen the number of the new command.
+#[test]
+fn a_late_snapshot_of_an_earlier_era_leaves_a_command_pending() {
+    let mut node = ProtocolNode::<Scripted<true>>::blank(2);
+    node.receive(1, enter(Era::FIRST.next(0)));
+    node.receive(1, Script::SetLast(LogIndex(4)));
+    node.propose(1);
+    install_first_command(&mut node);
+    node.receive(1, enter(Era::FIRST.next(0).next(0)));
+    assert_eq!(node.rejected, [lost_with_its_era(1)]);
 }
 
 #[test]

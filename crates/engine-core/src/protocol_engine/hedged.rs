@@ -48,9 +48,10 @@ impl HedgedCommands {
         }
     }
 
-    /// Keeps the commands pending that a snapshot has left undecided, so that the end of their era still rejects them.
-    pub(super) fn keep_pending(&mut self, before: &HedgedCommands, undecided: Vec<(RequestId, Serial)>) {
-        let lacking = undecided.into_iter().filter(|(id, serial)| !self.duplicates.refuses(*id, *serial));
+    /// Keeps the commands pending that the snapshot through `base` lacks, so that the end of their era still rejects them.
+    pub(super) fn keep_pending(&mut self, before: &Self, base: LogIndex, undecided: Vec<(RequestId, Serial)>) {
+        // A late snapshot of an earlier era may hold another command with the same number.
+        let lacking = undecided.into_iter().filter(|(id, it)| it.after >= base || !self.duplicates.refuses(*id, *it));
         self.pending.extend(lacking.filter_map(|(id, _)| Some((id, *before.pending.get(&id)?))));
     }
 }

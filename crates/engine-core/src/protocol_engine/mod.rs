@@ -320,7 +320,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         self.kept.on_snapshot(&duplicates);
         let before = std::mem::replace(&mut self.hedged, HedgedCommands::after(duplicates.clone()));
         // After the step, the list would lack a command that the protocol has just decided above a StopSign, where it is void.
-        self.hedged.keep_pending(&before, self.protocol.undecided_commands());
+        self.hedged.keep_pending(&before, base.index, self.protocol.undecided_commands());
         self.step_protocol(ProtocolInput::SnapshotInstalled { base, membership, duplicates });
     }
 
