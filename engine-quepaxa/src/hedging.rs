@@ -36,8 +36,8 @@ pub(crate) struct Commands {
     unsent_from: u64,
     // The last slot that this node drives for a command. It is zero once that slot is decided.
     last_hedged: LogIndex,
-    // The newest command that was decided since the last search for lost commands, when it was first sent, and its peer.
-    newest_decided: Option<(u64, MonoTime, NodeId)>,
+    // For each peer, its newest command that was decided since the last search for lost commands, and when that was first sent.
+    newest_decided: BTreeMap<NodeId, (u64, MonoTime)>,
     // The earliest time at which late commands are repeated without a sign of their loss.
     probe_at: MonoTime,
     // The newest fence, which makes the earlier fences needless.
@@ -100,6 +100,10 @@ impl Commands {
         self.list.len() < limits.uncommitted_entries_max && self.bytes < limits.uncommitted_bytes_max
     }
 
+    fn get(&self, number: u64) -> Option<&Command> {
+        self.list.get(number.checked_sub(self.first_number)? as usize)?.as_ref()
+    }
+
     fn remove(&mut self, number: u64) -> Option<Command> {
         let command = self.list.get_mut(number.checked_sub(self.first_number)? as usize)?.take()?;
         self.bytes -= command.value.size_bytes();
@@ -142,6 +146,28 @@ impl Commands {
     fn sent_by(&self, time: MonoTime) -> impl Iterator<Item = (u64, &Command)> {
         let commands = (self.first_number..).zip(&self.list).filter_map(|(number, it)| Some((number, it.as_ref()?)));
         commands.filter(move |(_, command)| matches!(command.state, CommandState::Sent(at) if at <= time))
+    }
+
+    /// Removes a command that is decided, and remembers it as a sign that earlier commands are lost.
+    fn complete(&mut self, number: u64) -> Option<Command> {
+        let command = self.remove(number)?;
+        if let Some(first_sent_at) = command.first_sent_at {
+            let newest = self.newest_decided.entry(command.sent_to).or_default();
+            *newest = (number, first_sent_at).max(*newest);
+        }
+        Some(command)
+    }
+
+    /// Returns the numbers of the commands that a decided command has overtaken. Each relay has its own queue, so a command of
+    /// another relay counts only if that relay has failed.
+    fn overtaken(&self, has_failed: impl Fn(NodeId) -> bool) -> BTreeSet<u64> {
+        let mut numbers = BTreeSet::new();
+        for (&peer, &(number, first_sent_at)) in &self.newest_decided {
+            let earlier = self.sent_by(first_sent_at).take_while(|(earlier, _)| *earlier < number);
+            let lost = earlier.filter(|(_, command)| command.sent_to == peer || has_failed(command.sent_to));
+            numbers.extend(lost.map(|(number, _)| number));
+        }
+        numbers
     }
 
     /// Returns the numbers of the oldest and the newest command, if they were sent by this time.
@@ -226,20 +252,16 @@ impl QuePaxaProtocol {
     /// a timer repeats only two commands: the newest, whose decision reveals the loss of the others, and the oldest, since
     /// under a steady load the newest is never late.
     pub(crate) fn resend_lost_commands(&mut self) {
-        let decided = self.commands.newest_decided.take();
         if self.leader.is_some() || self.can_propose() {
-            return;
+            return self.commands.newest_decided.clear();
         }
-        if let Some((number, first_sent_at, peer)) = decided {
-            // Each relay has its own queue, so a command may overtake those of another relay.
-            let lost = self.commands.sent_by(first_sent_at).take_while(|(earlier, _)| *earlier < number);
-            let lost = lost.filter(|(_, command)| command.sent_to == peer);
-            let (numbers, ids): (Vec<_>, Vec<_>) =
-                lost.filter_map(|(number, it)| Some((number, it.value.payload.request_id()?))).unzip();
+        let lost = Vec::from_iter(self.commands.overtaken(|peer| !self.can_relay(peer)));
+        self.commands.newest_decided.clear();
+        for command in lost.iter().filter_map(|number| self.commands.get(*number)) {
             // The receiver would drop the whole message for a command whose bytes it lacks.
-            self.large_commands.on_lacks(peer, &ids);
-            self.forward_again(&numbers);
+            self.large_commands.on_lacks(command.sent_to, command.value.payload.request_id().as_slice());
         }
+        self.forward_again(&lost);
         let timeout = self.config.timing.election_timeout;
         if self.now >= self.commands.probe_at {
             let probes = self.commands.probes(self.now - timeout);
@@ -256,7 +278,7 @@ impl QuePaxaProtocol {
         let mut values = BTreeMap::<NodeId, Vec<Value>>::new();
         for number in numbers {
             let place = (number - self.commands.first_number) as usize;
-            let kept = self.commands.list[place].as_ref().map(|it| it.sent_to).filter(|peer| self.can_relay(*peer));
+            let kept = self.commands.get(*number).map(|it| it.sent_to).filter(|peer| self.can_relay(*peer));
             let Some(command) = &mut self.commands.list[place] else { continue };
             (command.state, command.sent_to) = (CommandState::Sent(self.now), kept.unwrap_or(route));
             values.entry(command.sent_to).or_default().push(command.value.clone());
@@ -369,9 +391,7 @@ impl QuePaxaProtocol {
     pub(crate) fn complete_commands(&mut self) {
         let mut latency = None;
         for OwnDecision { number, is_leaders } in std::mem::take(&mut self.log.own_decisions) {
-            let Some(command) = self.commands.remove(number) else { continue };
-            let decided = command.first_sent_at.map(|at| (number, at, command.sent_to));
-            self.commands.newest_decided = self.commands.newest_decided.max(decided);
+            let Some(command) = self.commands.complete(number) else { continue };
             if let CommandState::Hedged(slot) = command.state {
                 self.proposer.release(slot, &command.value);
             }
@@ -401,5 +421,21 @@ impl QuePaxaProtocol {
         if commands.last_hedged <= log.decided_through() {
             commands.last_hedged = LogIndex::ZERO;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn decisions_of_one_batch_reveal_the_losses_of_each_relay_and_of_a_failed_relay() {
+        let (mut commands, now) = (Commands::default(), MonoTime::default());
+        for relay in [2, 3, 4, 5, 2, 3, 5] {
+            commands.push(RequestId::default(), Data::default(), LogTime::default(), LogIndex::ZERO, now);
+            commands.take_unsent(now, NodeId(relay));
+        }
+        assert!(commands.complete(4).is_some() && commands.complete(5).is_some());
+        assert_eq!(commands.overtaken(|relay| relay == NodeId(5)), BTreeSet::from([0, 1, 3]));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Limits, RequestId};
+use consensus_api::{Limits, NodeId, RequestId};
 use engine_quepaxa::QuePaxa;
 use simulator::WorldConfig;
 use simulator::world::{LinkFaults, SpanUs};
@@ -77,6 +77,18 @@ fn small_and_large_writes_that_are_lost_together_are_sent_again_together() {
         let writes = Vec::from_iter([1, 1500].repeat(20).into_iter().map(|bytes| cluster.write(bytes)));
         cluster.sim.run_for(STEP);
         cluster.connect();
+        cluster.run_steps(1200);
+        cluster.assert_acknowledged(&writes);
+    }
+}
+
+/// The relays take turns, so one of the three runs sends the writes to the relay that has just failed.
+#[test]
+fn writes_that_are_lost_with_their_relay_are_sent_again_together() {
+    for relay in [TWO, NodeId(4), NodeId(5)] {
+        let mut cluster = FarBehind::new(5, 1000);
+        cluster.sim.disconnect(THREE, relay);
+        let writes = Vec::from_iter([1, 1500].repeat(20).into_iter().map(|bytes| cluster.write(bytes)));
         cluster.run_steps(1200);
         cluster.assert_acknowledged(&writes);
     }
