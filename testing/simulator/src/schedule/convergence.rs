@@ -98,16 +98,18 @@ impl Run {
         let patience = self.election_timeout() * TIMEOUTS_MAX * self.disturbance();
         // With one entry in flight, the link is idle for a round trip after each value.
         let gain = SPARE_SHARE - self.world.batch_time(VALUE_BYTES as u64).div_duration_f64(interval);
-        let missing = match self.world.snapshot_time(&[follower]) {
-            // The other nodes have kept their logs for the follower.
-            Duration::ZERO => self.world.catch_up_time(&[follower]) / 2,
-            snapshot => snapshot * SNAPSHOTS_MAX as u32,
-        };
+        let mut snapshot = self.world.snapshot_time(&[follower]);
+        let from_log = if snapshot.is_zero() { self.world.catch_up_time(&[follower]) / 2 } else { Duration::ZERO };
         // Each damaged chunk costs a timeout and a window, and a run may have many more than the mean.
         let transfer = &self.knobs.snapshots.transfer;
         let per_chunk = transfer.offer_timeout + Duration::from_micros(transfer.window_bytes * 1_000_000 / rate);
         let before = self.world.trace.counts().chunks_corrupted;
         self.write_until_current(follower, interval, |run| {
+            // The other nodes may still have their logs, and trim them before they learn that the follower is back.
+            if snapshot.is_zero() {
+                snapshot = run.world.snapshot_time(&[follower]);
+            }
+            let missing = from_log.max(snapshot * SNAPSHOTS_MAX as u32);
             let damaged = u32::try_from(run.world.trace.counts().chunks_corrupted - before).unwrap_or(u32::MAX);
             patience + (missing + per_chunk * damaged).div_f64(gain)
         })
@@ -148,7 +150,7 @@ impl Run {
         &mut self,
         follower: NodeId,
         interval: Duration,
-        limit: impl Fn(&Run) -> Duration,
+        mut limit: impl FnMut(&Run) -> Duration,
     ) -> Result<(), RunError> {
         let began = self.world.now();
         let installed = |run: &Run| run.world.process(follower).map_or(0, |process| process.generation);

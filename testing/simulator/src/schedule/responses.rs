@@ -31,6 +31,8 @@ pub(super) struct Obligation {
     /// When the backlog is done that existed when a node first needed a snapshot. A node that lacks a single entry needs one
     /// as soon as the others have trimmed that entry, which can be after the first estimate.
     snapshot_done_at: Option<MonoTime>,
+    /// The time that the writes of crashed processes needed when requests began to wait. The writes may precede them at the leader.
+    orphans_time: Option<Duration>,
     /// The number of leaders in the run at the last check.
     leaders: u64,
 }
@@ -60,7 +62,7 @@ impl Run {
         let mut is_late = false;
         if now.since(since) < timeout {
             obligation.backlogs.clear();
-            obligation.snapshot_done_at = None;
+            (obligation.snapshot_done_at, obligation.orphans_time) = (None, None);
         } else {
             let nodes = Vec::from_iter(quorum.iter().copied());
             let needed = self.world.backlog_time(&nodes);
@@ -74,7 +76,8 @@ impl Run {
             }
             // A new fault may add work, or slow it down.
             let work_since = since.max(self.availability.faults_changed_at).max(self.busy_since(node, kind));
-            let done_at = obligation.backlog_done_at(work_since + timeout);
+            let orphans_time = *obligation.orphans_time.get_or_insert_with(|| self.world.orphans_time(&nodes));
+            let done_at = obligation.backlog_done_at(work_since + timeout) + orphans_time;
             if now >= done_at.max(obligation.snapshot_done_at.unwrap_or_default()) + self.patience() {
                 return Err(self.unavailable(node, kind, quorum, now.since(since)));
             }

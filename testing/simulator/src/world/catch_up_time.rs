@@ -74,13 +74,21 @@ impl World {
 
     /// Returns the time that these nodes need to catch up, and to complete the requests that wait at any node.
     pub(crate) fn backlog_time(&self, nodes: &[NodeId]) -> Duration {
-        let (requests, bytes) = self.request_log.backlog();
-        let round_trips = self.commit_time() * u32::try_from(self.batches(requests, bytes)).unwrap_or(u32::MAX);
-        let waiting = round_trips + self.transmission_time(nodes, bytes) + self.config.cpu.of(requests, bytes);
+        let waiting = self.requests_time(nodes, self.request_log.backlog());
         // A node follows a lost leader for as long as that leader's queued packets arrive.
         let lost = self.ids().into_iter().filter(|id| !self.is_up(*id));
         let drains_at = lost.flat_map(|from| nodes.iter().map(move |to| self.network.drains_at(from, *to))).max();
-        self.catch_up_time(nodes) + waiting * 2 + drains_at.unwrap_or_default().max(self.now).since(self.now)
+        self.catch_up_time(nodes) + waiting + drains_at.unwrap_or_default().max(self.now).since(self.now)
+    }
+
+    /// Returns the time that these nodes need to commit the writes that crashed processes have left behind.
+    pub(crate) fn orphans_time(&self, nodes: &[NodeId]) -> Duration {
+        self.requests_time(nodes, self.request_log.orphans())
+    }
+
+    fn requests_time(&self, nodes: &[NodeId], (requests, bytes): (u64, u64)) -> Duration {
+        let round_trips = self.commit_time() * u32::try_from(self.batches(requests, bytes)).unwrap_or(u32::MAX);
+        (round_trips + self.transmission_time(nodes, bytes) + self.config.cpu.of(requests, bytes)) * 2
     }
 
     /// Returns the highest index that is committed or in the log of a running node.

@@ -59,6 +59,8 @@ impl Requests {
 #[derive(Debug, Default)]
 pub(crate) struct RequestLog {
     requests: BTreeMap<(NodeId, RequestKind), Requests>,
+    /// The writes of crashed processes that may still wait at the leader, with the time of the crash and their size in bytes.
+    orphans: BTreeMap<RequestId, (MonoTime, usize)>,
     /// The index and the reply of each applied request.
     executions: BTreeMap<RequestId, (LogIndex, Bytes)>,
     /// The applied index at which each read was served.
@@ -77,8 +79,13 @@ impl RequestLog {
     /// Returns the number and the total size in bytes of the requests without a response, at all nodes. Each may become an
     /// entry, and counts against the byte limits as such.
     pub(crate) fn backlog(&self) -> (u64, u64) {
-        let open = self.requests.values().flat_map(|requests| requests.open.values());
-        open.fold((0, 0), |(count, total), open| (count + 1, total + (Entry::FLAT_BYTES + open.bytes) as u64))
+        total(self.requests.values().flat_map(|requests| requests.open.values()).map(|open| open.bytes))
+    }
+
+    /// Returns the same figures for the writes of crashed processes. A leader cannot tell a crashed node from a slow one, so
+    /// it still commits them. They count until they are applied, or until a write that has arrived after the crash is served.
+    pub(crate) fn orphans(&self) -> (u64, u64) {
+        total(self.orphans.values().map(|(_, bytes)| *bytes))
     }
 
     pub(crate) fn execution(&self, id: RequestId) -> Option<&(LogIndex, Bytes)> {
@@ -97,6 +104,7 @@ impl RequestLog {
     pub(super) fn applied(&mut self, entries: &[SharedEntry], replies: &[Bytes]) {
         for (entry, reply) in entries.iter().zip(replies) {
             if let Some(id) = entry.payload.request_id() {
+                self.orphans.remove(&id);
                 self.executions.entry(id).or_insert_with(|| (entry.index, reply.clone()));
             }
         }
@@ -115,7 +123,7 @@ impl RequestLog {
             }
             Event::Acknowledged(id, _) | Event::ReadServed(id, ..) => self.served(*id, now),
             Event::Rejected(rejected) => self.rejected(rejected.id, &rejected.reason, now),
-            Event::Crashed { node, .. } => self.requests.retain(|(other, _), _| other != node),
+            Event::Crashed { node, .. } => self.crashed(*node, now),
             Event::Role(node, change) => _ = self.eras.insert(*node, change.ballot.era()),
             Event::MembershipChosen(members, _) => {
                 self.forget_removed(|node| !members.contains(node), exemptions);
@@ -130,6 +138,13 @@ impl RequestLog {
             Event::TransferRequested(..) | Event::SwitchRequested(..) => self.admin_events += 1,
             _ => {}
         }
+    }
+
+    fn crashed(&mut self, node: NodeId, now: MonoTime) {
+        let writes = self.requests.remove(&(node, RequestKind::Write)).unwrap_or_default().open;
+        let unapplied = writes.into_iter().filter(|(id, _)| !self.executions.contains_key(id));
+        self.orphans.extend(unapplied.map(|(id, open)| (id, (now, open.bytes))));
+        self.requests.retain(|(other, _), _| *other != node);
     }
 
     /// Forgets the requests at nodes that are not members.
@@ -155,6 +170,9 @@ impl RequestLog {
         if let Some((requests, arrived_at)) = self.close(id) {
             (requests.rejected, requests.served_at) = (None, now);
             requests.latencies.push(now.since(arrived_at));
+            if self.executions.contains_key(&id) {
+                self.orphans.retain(|_, (crashed_at, _)| *crashed_at >= arrived_at);
+            }
         }
     }
 
@@ -178,4 +196,9 @@ impl RequestLog {
             });
         }
     }
+}
+
+/// Returns the number of the requests with these sizes, and their total size as entries.
+fn total(sizes: impl Iterator<Item = usize>) -> (u64, u64) {
+    sizes.fold((0, 0), |(count, total), bytes| (count + 1, total + (Entry::FLAT_BYTES + bytes) as u64))
 }

@@ -49,6 +49,18 @@ pub(crate) fn run_with<P: SimulatedEngine>(option: Regional, seeds: Range<u64>) 
     counts
 }
 
+/// The leader trims its log 35 ms after the follower has restarted.
+#[test]
+fn the_time_limit_allows_for_a_snapshot_that_becomes_necessary_after_the_restart() {
+    run_case::<Raft>(&Case::of_seed(1564)).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+/// Five of seven nodes crash while hundreds of their writes wait at a leader that commits one at a time.
+#[test]
+fn the_time_limit_allows_for_the_writes_of_crashed_nodes() {
+    run_case::<MultiPaxos>(&Case::of_seed(1789)).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
 fn check_all_seeds<P: SimulatedEngine>() {
     let reports = run_all::<P>(500);
     let runs = reports.len() as u64;
