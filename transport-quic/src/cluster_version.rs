@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::handshake_rejection::HandshakeRejection;
 
 /// The only cluster version that this build supports.
-pub const CLUSTER_VERSION: u8 = 1;
+pub const CLUSTER_VERSION: u8 = 2;
 
 /// The versions that a node names in its hello.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

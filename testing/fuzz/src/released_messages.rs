@@ -35,7 +35,8 @@ const fn recording<T: Serialize + DeserializeOwned + Debug>(name: &'static str) 
     Recording { name, record: record::<T>, check: check::<T> }
 }
 
-const RECORDINGS: [Recording; 16] = [
+/// The messages between nodes. They may change together with [`transport_quic::PROTOCOL_VERSION`].
+const PEER_RECORDINGS: [Recording; 9] = [
     recording::<engine_raft::Message>("raft"),
     recording::<engine_multipaxos::Message>("paxos"),
     recording::<engine_quepaxa::Message>("quepaxa"),
@@ -43,27 +44,29 @@ const RECORDINGS: [Recording; 16] = [
     recording::<BulkMessage>("replica"),
     recording::<EarlyReply>("early-reply"),
     recording::<PeerHello>("peer-hello"),
-    recording::<HandshakeRejection>("peer-rejection"),
     recording::<InvalidFrame>("invalid-frame"),
+    Recording { name: "headers", record: headers, check: |text| assert_eq!(headers(), text, "{REMEDY}") },
+];
+
+/// The messages of clients, and the rejection with which builds of different versions refuse each other.
+const LASTING_RECORDINGS: [Recording; 10] = [
+    recording::<HandshakeRejection>("peer-rejection"),
     recording::<ClientHello>("client-hello"),
     recording::<ServerHello>("server-hello"),
     recording::<Requests>("requests"),
     recording::<ServerMessage>("responses"),
     recording::<WatchRequest>("watch-request"),
     recording::<WatchEvent>("watch-event"),
-    Recording { name: "headers", record: headers, check: |text| assert_eq!(headers(), text, "{REMEDY}") },
-];
-
-/// The messages that version 0.1.0 lacks.
-const LATER_RECORDINGS: [Recording; 3] = [
     recording::<WatchCommand>("watch-command"),
     recording::<WatchMessage>("watch-message"),
     recording::<Option<Secret>>("password-ticket"),
 ];
 
-fn recordings_of(release: &Path) -> impl Iterator<Item = Recording> {
-    let is_first = release.ends_with("0.1.0");
-    RECORDINGS.into_iter().chain(LATER_RECORDINGS.into_iter().filter(move |_| !is_first))
+/// Returns the recordings in a release's folder `messages` that this build must read.
+fn recordings_in(folder: &Path) -> impl Iterator<Item = Recording> {
+    let peer_hello = format!("\n{} the hello of a peer\n", hex(&with_hello_prefix(b"body")));
+    let has_this_version = fs::read_to_string(folder.join("headers")).unwrap().contains(&peer_hello);
+    LASTING_RECORDINGS.into_iter().chain(PEER_RECORDINGS.into_iter().filter(move |_| has_this_version))
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -120,10 +123,10 @@ fn releases() -> PathBuf {
 #[test]
 fn the_messages_of_every_release_have_the_same_bytes_and_values() {
     let paths = fs::read_dir(releases()).unwrap().map(|entry| entry.unwrap().path());
-    let folders: Vec<PathBuf> = paths.filter(|path| path.is_dir()).collect();
+    let folders: Vec<PathBuf> = paths.map(|path| path.join("messages")).filter(|path| path.is_dir()).collect();
     assert!(!folders.is_empty());
-    for (folder, recording) in folders.iter().flat_map(|folder| recordings_of(folder).map(move |it| (folder, it))) {
-        (recording.check)(&fs::read_to_string(folder.join("messages").join(recording.name)).unwrap());
+    for (folder, recording) in folders.iter().flat_map(|folder| recordings_in(folder).map(move |it| (folder, it))) {
+        (recording.check)(&fs::read_to_string(folder.join(recording.name)).unwrap());
     }
 }
 
@@ -133,10 +136,9 @@ mod manual {
     #[test]
     #[ignore = "writes into the repository: make record-release"]
     fn record_this_release() {
-        let release = releases().join(env!("CARGO_PKG_VERSION"));
-        let folder = release.join("messages");
+        let folder = releases().join(env!("CARGO_PKG_VERSION")).join("messages");
         fs::create_dir_all(&folder).unwrap();
-        for recording in recordings_of(&release) {
+        for recording in LASTING_RECORDINGS.into_iter().chain(PEER_RECORDINGS) {
             fs::write(folder.join(recording.name), (recording.record)()).unwrap();
         }
     }

@@ -26,7 +26,7 @@ async fn the_status_has_every_field() {
     let expected = json!({
         "engine": "raft",
         "era": 0,
-        "cluster_version": 1,
+        "cluster_version": transport_quic::CLUSTER_VERSION,
         "placement": {"round_trips_us": {}, "put_latencies_us": {}},
         "certificate_expires_unix_s": node.service.status().certificate_expires_unix_s(),
         "node_id": 1,
