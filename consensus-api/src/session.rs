@@ -1,7 +1,7 @@
 //! The parts of client sessions, with which a state machine executes each request exactly once (Raft thesis §6.3).
 //!
 //! ```text
-//!   client: SessionNumbers ── number, acked_below ──▶ log ──▶ state machine: ReplyWindow, Deadlines
+//!   client: SessionNumbers ── number, acked_below ──▶ log ──▶ state machine: ReplyWindow, Deadlines, RenewalTimers
 //! ```
 //!
 //! A client numbers its requests, and repeats a request under the same number. The state machine keeps each reply until
@@ -10,7 +10,9 @@
 mod deadlines;
 mod numbers;
 mod replies;
+mod timers;
 
 pub use deadlines::{Deadlines, deadline};
 pub use numbers::SessionNumbers;
 pub use replies::{ReplyWindow, RequestState};
+pub use timers::{AgeBound, RenewalTimers};

@@ -1,8 +1,8 @@
-//! Tracks the deadlines of sessions. Deadlines are in log time, so every replica finds the same sessions overdue at the
-//! same entry.
+//! Tracks the deadlines of sessions. Deadlines are in log time, so they have the same order at every replica. An overdue
+//! session may end once the [timers](super::RenewalTimers) of a node have confirmed its age.
 //!
 //! ```text
-//!   last request ──► deadline = request + ttl ──► log time beyond it: expired
+//!   last request ──► deadline = request + ttl ──► log time beyond it: overdue
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,6 +53,17 @@ impl<Id: Clone + Ord + Debug> Deadlines<Id> {
     /// Returns the id with the earliest deadline, if that deadline is before `now`.
     pub fn first_before(&self, now: LogTime) -> Option<Id> {
         self.order.first().filter(|(deadline, _)| *deadline < now).map(|(_, id)| id.clone())
+    }
+
+    /// Returns the ids whose deadlines are before `now`, with the earliest deadline first.
+    pub fn all_before(&self, now: LogTime) -> impl Iterator<Item = &Id> {
+        self.order.iter().take_while(move |(deadline, _)| *deadline < now).map(|(_, id)| id)
+    }
+
+    /// Returns a time at or before the last renewal of every session, or `None` if there are no deadlines.
+    pub fn renewed_since(&self) -> Option<LogTime> {
+        let (first, longest_ttl_ms) = (self.order.first()?.0, self.ttls.keys().next_back()?);
+        Some(LogTime { millis: first.millis.saturating_sub(*longest_ttl_ms) })
     }
 
     /// Returns the shortest time to live in milliseconds, or `None` if there are no deadlines.
