@@ -259,13 +259,6 @@ pub enum Input<M> {
         /// The peer.
         peer: NodeId,
     },
-    /// A peer has reported its [version](crate::PEER_VERSION). Until then, assume version 0.
-    PeerVersion {
-        /// The peer.
-        peer: NodeId,
-        /// The version, which falls if the peer is downgraded.
-        version: u32,
-    },
     /// A reading of the wall clock, taken together with `now`. It counts for the following inputs with the same `now`, which
     /// must have arrived before the reading.
     WallClock {
@@ -324,7 +317,6 @@ impl<M> Input<M> {
             Input::SwitchEngine { id, to } => Input::SwitchEngine { id, to },
             Input::Abandon { ids, fence } => Input::Abandon { ids, fence },
             Input::Campaign => Input::Campaign,
-            Input::PeerVersion { peer, version } => Input::PeerVersion { peer, version },
             Input::CrashHint { peer } => Input::CrashHint { peer },
             Input::WallClock { time, error_max } => Input::WallClock { time, error_max },
             Input::Persisted { write } => Input::Persisted { write },

@@ -113,5 +113,5 @@ pub use store_error::StoreError;
 pub use tables::{Table, TableBatch, TableRead, Tables, Visit};
 pub use time::{LogTime, MonoTime, WallTime};
 pub use timing::{LeaseTiming, Timing};
-pub use transport::{Incoming, Lane, PEER_VERSION, Transport};
+pub use transport::{Incoming, Lane, Transport};
 pub use write_quorum::{WriteQuorum, majority};

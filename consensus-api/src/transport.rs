@@ -7,15 +7,6 @@ use serde::{Deserialize, Serialize};
 use crate::ids::NodeId;
 use crate::membership::Membership;
 
-/// The version of the messages that this build understands. Members report it to each other, and send a message only to
-/// peers that know it.
-///
-/// | version | release | adds |
-/// | --- | --- | --- |
-/// | 0 | 0.1 | |
-/// | 1 | 0.2 | measurements of round trips, direct acknowledgements, local reads, and the check for rolled-back volumes |
-pub const PEER_VERSION: u32 = 1;
-
 /// A stream of messages. Lanes do not block each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Lane {

@@ -11,7 +11,6 @@ use std::time::Duration;
 use consensus_api::{MonoTime, NodeId};
 
 use crate::QuePaxaProtocol;
-use crate::message::LeaderScore;
 
 /// A new sample makes up one part in this many of a smoothed duration, as in TCP (RFC 6298).
 pub(crate) const SMOOTHING: u32 = 8;
@@ -71,15 +70,11 @@ impl RoundTrips {
 }
 
 impl QuePaxaProtocol {
-    /// Computes this node's step and its score from the latest replies.
+    /// Computes this node's step from the latest replies.
     pub(crate) fn update_latencies(&mut self) {
         let config = self.log.config();
         let response_time = |node| self.times_of(node).map(|(round_trip, sync)| Reverse(round_trip + sync));
         let step = config.quorums().highest(response_time).map(|Reverse(step)| step);
-        let round_trips = || config.voters.iter().filter_map(|voter| Some(self.times_of(*voter)?.0));
-        let reached = round_trips().count() as u32;
-        self.score =
-            step.map(|step| LeaderScore { reached, latency: step + round_trips().sum::<Duration>() / reached });
         self.delay.set_idle_step(step);
     }
 

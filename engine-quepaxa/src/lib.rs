@@ -127,8 +127,8 @@ use crate::learner::Learner;
 use crate::log::Log;
 use crate::log_reads::ServedRequest;
 use crate::membership::Changes;
+use crate::message::Body;
 pub use crate::message::Message;
-use crate::message::{Body, LeaderScore};
 use crate::proposal::Value;
 use crate::proposer::Proposer;
 use crate::recorder::{Origin, Recorder};
@@ -160,8 +160,6 @@ pub struct QuePaxaProtocol {
     displaced: Displaced,
     delay: HedgingDelay,
     election: Election,
-    // `None` while no majority responds to heartbeats.
-    score: Option<LeaderScore>,
     disk: DiskActivity,
     is_disk_stalled: bool,
     // The timestamp for a command that this node proposes now.

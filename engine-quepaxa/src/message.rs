@@ -213,17 +213,6 @@ pub struct NodeState {
     pub waits_for_disk: bool,
     /// How long the sender's writes take.
     pub sync_latency: Duration,
-    /// `None` if no majority responds to the sender. Only followers of version 0.1 read it, to replace a slow leader.
-    pub score: Option<LeaderScore>,
-}
-
-/// How well a node serves as the leader, or would serve.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct LeaderScore {
-    /// The number of voters that respond to the node, including itself.
-    pub reached: u32,
-    /// The mean latency of these voters' commands in an idle cluster: their round trip to the node, and its fast path.
-    pub latency: Duration,
 }
 
 /// A request for decided values. If it is repeated, the source sends only an empty last page after the other pages.

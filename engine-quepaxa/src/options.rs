@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use consensus_api::{EngineOption, EngineOptions, OptionKind};
-pub use engine_core::REPLACE_SLOW_LEADER;
 use engine_core::direct_acks::DIRECT_ACKS;
 use engine_core::local_reads::{
     LOCAL_READS_CHECK_CLOCK, LOCAL_READS_CLOCK_SKEW_MS, LOCAL_READS_HOLD_MS, LOCAL_READS_INTERVAL_MS,

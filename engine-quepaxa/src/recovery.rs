@@ -48,7 +48,6 @@ impl QuePaxaProtocol {
             commands: Default::default(),
             delay: HedgingDelay::new(options::hedging_delay(&config.options), &config.timing),
             election: Default::default(),
-            score: None,
             disk: Default::default(),
             is_disk_stalled: false,
             log_time: LogTime::default(),

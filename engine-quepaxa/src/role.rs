@@ -181,7 +181,6 @@ impl QuePaxaProtocol {
             trimmed_through: self.log.base().index,
             waits_for_disk: self.disk.busy_for(self.now) >= self.config.timing.election_timeout,
             sync_latency: self.disk.current_latency(),
-            score: self.score,
         }
     }
 

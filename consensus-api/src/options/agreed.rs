@@ -15,7 +15,7 @@ use super::{EngineOption, EngineOptions, OptionError, OptionKind, OptionValue};
 /// These bounds let two sets of values fit into the packet that rejects a peer.
 const OPTIONS_MAX: usize = 8;
 const NAME_BYTES_MAX: usize = 40;
-/// Begins the name of an option that every member must know. Version 0.1 ignores unknown options, but rejects such a name.
+/// Begins the name of an option that every member must know. The name is stored, and is part of the cluster id.
 const REQUIRED: char = '!';
 
 /// Values of options that must agree, by name. The names are safe to log, even if a peer has sent them.
@@ -40,7 +40,7 @@ impl AgreedOptions {
     }
 
     fn collect(declared: &[EngineOption], value: impl Fn(&EngineOption) -> Option<OptionValue>) -> AgreedOptions {
-        // An option that is off is left out, so that version 0.1 can read the values.
+        // An option that is off is left out, so that a node can join without naming it.
         let is_off = |option: &EngineOption| is_optional(option) && value(option) == Some(OptionValue::Number(0));
         let must_agree = declared.iter().filter(|option| option.must_agree && !is_off(option));
         let values = must_agree.filter_map(|option| Some((key_of(option), value(option)?)));

@@ -122,7 +122,7 @@ fn a_cluster_records_an_optional_option_only_while_it_is_on_and_then_demands_it_
         agreed.check_named(&["skew=1".into()]),
         Err(OptionError::NotNamed { assignments: vec!["hold=3".into()] })
     );
-    // Version 0.1 decodes only names of lower-case letters, digits and hyphens.
+    // The stored names are part of the cluster id.
     let stored: BTreeMap<String, OptionValue> = crate::codec::decode(&crate::codec::encode(&agreed).unwrap()).unwrap();
     assert_eq!(Vec::from_iter(stored.keys()), ["!hold", "!skew"]);
 }

@@ -22,8 +22,7 @@ pub enum Probe {
     },
     /// Responds to a request with the state of the probed node.
     Report(Report),
-    /// Requests a measurement, from a peer of [version](consensus_api::PEER_VERSION) 1 or later. A node whose disk hangs
-    /// does not respond.
+    /// Requests a measurement. A node whose disk hangs does not respond.
     Measure(Measure),
     /// Responds to [`Probe::Measure`].
     Measurement(Box<Measurement>),

@@ -26,7 +26,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use consensus_api::{AppliedState, LogIndex, Membership, NodeId, PEER_VERSION};
+use consensus_api::{AppliedState, LogIndex, Membership, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Difference, Divergence};
@@ -62,22 +62,6 @@ pub(crate) struct HashReport {
 
 /// No state has this index.
 const NO_STATE: LogIndex = LogIndex(u64::MAX);
-
-impl HashReport {
-    /// Adds the sender's [format](consensus_api::StateMachine::format) and its [`PEER_VERSION`]. Version 0.1.0 would drop a
-    /// report with another field, but it ignores a hash at index zero.
-    pub(crate) fn with_versions(mut self, format: u32) -> HashReport {
-        let (hash, state_hash) = (format.into(), PEER_VERSION.into());
-        self.hashes.push(AppliedHash { index: LogIndex::ZERO, hash, state_hash, state_index: NO_STATE });
-        self
-    }
-
-    /// Returns the sender's format and its peer version.
-    pub(crate) fn versions(&self) -> [u32; 2] {
-        let carrier = self.hashes.last().filter(|last| last.state_index == NO_STATE);
-        carrier.map_or([0; 2], |carrier| [carrier.hash, carrier.state_hash].map(|it| it.try_into().unwrap_or(0)))
-    }
-}
 
 /// The index at which two replicas agree, or the index at which they differ.
 type Outcome = Result<LogIndex, (LogIndex, Difference)>;

@@ -14,9 +14,6 @@ use std::collections::BTreeMap;
 use consensus_api::{LogIndex, Membership, NodeId, Rollback};
 use serde::{Deserialize, Serialize};
 
-/// The first [version](consensus_api::PEER_VERSION) that knows these messages.
-pub(crate) const PEER_VERSION_MIN: u32 = 1;
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum RollbackMessage {
     /// The sender's process, the end of its log when it started, and its applied index.

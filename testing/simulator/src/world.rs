@@ -18,6 +18,7 @@ mod counted_tables;
 mod cpu;
 mod effects;
 mod event_queue;
+mod expiry;
 mod fast_path;
 mod fault_injector;
 mod faults;
@@ -107,9 +108,9 @@ pub struct WorldConfig {
     /// Removes the guards outside the engines: a store starts on an old copy of its files, and log output that nobody
     /// reads blocks its node.
     pub unguarded: bool,
-    /// The version that the nodes report to each other. With version 0 they measure no round trips, which keeps a transcript to
-    /// the messages of the protocol.
-    pub peer_version: u32,
+    /// Whether the nodes' periodic measurements and clock readings are sent. A script leaves them out, which keeps its
+    /// transcript to the messages of the protocol. Random runs always have them.
+    pub delivers_monitoring: bool,
     /// While all disks are slow, one write in this many takes three syncs. Zero turns that off.
     pub sync_spike_every: u64,
     pub trace_max: usize,
@@ -143,7 +144,7 @@ impl Default for WorldConfig {
             checks_store: false,
             corrupt_chunks_permille: 0,
             unguarded: false,
-            peer_version: 0,
+            delivers_monitoring: false,
             sync_spike_every: 0,
             trace_max: 100_000,
         }
@@ -168,10 +169,10 @@ impl WorldConfig {
         self
     }
 
-    /// Switches direct acknowledgements on. Nodes send them only to peers of the current version.
+    /// Switches direct acknowledgements on.
     pub fn with_direct_acks(mut self) -> WorldConfig {
         self.options.set(&DIRECT_ACKS, OptionValue::Bool(true));
-        WorldConfig { peer_version: consensus_api::PEER_VERSION, ..self }
+        self
     }
 
     fn options_of(&self, node: NodeId) -> EngineOptions {
@@ -227,6 +228,7 @@ pub struct World {
     pub(crate) faults: ActiveFaults,
     pub(crate) pending_reads: BTreeMap<RequestId, PendingRead>,
     pub(crate) request_log: RequestLog,
+    renewals: expiry::Renewals,
     pub(crate) requested_memberships: Vec<Arc<Membership>>,
     /// The number of chosen membership changes that have been traced.
     pub(crate) memberships_traced: usize,
@@ -277,6 +279,7 @@ impl World {
             faults: ActiveFaults::default(),
             pending_reads: BTreeMap::new(),
             request_log: RequestLog::default(),
+            renewals: expiry::Renewals::default(),
             responses: None,
             events_this_instant: 0,
             random,
@@ -317,9 +320,6 @@ impl World {
         // The last process may have crashed between a snapshot and the trim.
         self.plan_trim(id)?;
         self.update_tick_interval(id);
-        for peer in self.ids().into_iter().filter(|peer| *peer != id) {
-            self.step_untraced(id, Input::PeerVersion { peer, version: self.config.peer_version });
-        }
         self.dispatch(id)
     }
 
@@ -422,6 +422,9 @@ impl World {
 
     pub(crate) fn record(&mut self, event: Event) {
         self.record_event(&event);
+        if let Event::Proposed(id, _) = &event {
+            self.renewals.on_sent(*id, self.now);
+        }
         self.request_log.observe(self.now, &event, &mut self.checks.exemptions);
         self.trace.record(self.now, event);
     }

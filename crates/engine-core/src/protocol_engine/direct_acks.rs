@@ -52,10 +52,8 @@ impl<P: Protocol> ProtocolEngine<P> {
         let held_at = self.local_reads.as_ref().and_then(|local| local.clock.trusted(self.now));
         let ack = Acknowledgement { run, store: self.config.store, held_at };
         acks.own.push_back((write.id, ack));
-        // The members of a cluster with local reads all know the message. Only there does the leader need it.
-        let is_wanted = |peer: &NodeId| {
-            self.local_reads.is_some() || *peer != run.ballot.node && self.measurements.is_current(*peer)
-        };
+        // The leader needs the message only for local reads.
+        let is_wanted = |peer: &NodeId| self.local_reads.is_some() || *peer != run.ballot.node;
         for to in view.members.peers_of(self.config.node).filter(is_wanted) {
             let message = EngineMessage::Acknowledgement(ack);
             self.effects.messages.push(Outgoing { to, lane: Lane::Control, after: write.id, message });

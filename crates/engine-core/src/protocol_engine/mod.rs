@@ -61,9 +61,9 @@ pub enum EngineMessage<M> {
     Forwarded(Forwarded),
     /// A probe or its report.
     Probe(Probe),
-    /// A direct acknowledgement, for a peer of [version](consensus_api::PEER_VERSION) 1 or later.
+    /// A direct acknowledgement.
     Acknowledgement(Acknowledgement),
-    /// A message of local reads, which only a cluster of version 1 or later can have.
+    /// A message of local reads.
     LocalReads(LocalReadsMessage),
 }
 
@@ -212,7 +212,6 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
             Input::TransferLeadership { id, to } => self.on_admin_request(id, AdminRequest::TransferLeadership(to)),
             Input::SwitchEngine { id, to } => self.on_admin_request(id, AdminRequest::SwitchEngine(to)),
             Input::Campaign => self.on_campaign(),
-            Input::PeerVersion { peer, version } => self.on_peer_version(peer, version),
             Input::CrashHint { peer } => self.on_crash_hint(peer),
             Input::Persisted { write } => {
                 self.apply_queue.persisted(write);

@@ -9,14 +9,14 @@ use crate::log_summary::LogSummary;
 use crate::message::ReplicaMessage;
 use crate::pending::Response;
 use crate::receiver::{PeerContent, PeerMessage};
-use crate::rollback_check::{self, RollbackMessage};
+use crate::rollback_check::RollbackMessage;
 use crate::{Divergence, FatalError, clock};
 
 impl<E: Engine> Driver<E> {
     /// Sends the recent hashes, the position and the summary of the log to all members.
     pub(super) fn send_reports(&self) {
         let EngineStatus { membership, commit_index, .. } = self.core.engine().status();
-        let report = self.consistency.report(&membership).with_versions(self.shared.formats.own());
+        let report = self.consistency.report(&membership);
         self.send_to(membership.peers_of(self.node), &ReplicaMessage::AppliedHashes(report));
         self.snapshots.report_position(membership.peers_of(self.node).collect());
         let stored = self.shared.counters.stored.try_lock();
@@ -47,7 +47,7 @@ impl<E: Engine> Driver<E> {
         match content {
             PeerContent::Engine(message) => return Ok(Some(Input::Message { from, message })),
             PeerContent::CrashHint => return Ok(Some(Input::CrashHint { peer: from })),
-            PeerContent::AppliedHashes(report) => return self.on_hash_report(from, &report),
+            PeerContent::AppliedHashes(report) => self.on_hash_report(from, &report)?,
             PeerContent::Rollback(message) => {
                 let response = self.rollbacks.on_message(from, message, &self.shared.status.borrow().engine.membership);
                 self.send_rollback_message(from, response.map_err(|rollback| Divergence::of_rollback(rollback, from))?);
@@ -68,20 +68,16 @@ impl<E: Engine> Driver<E> {
         Ok(None)
     }
 
-    fn on_hash_report(&mut self, from: NodeId, report: &HashReport) -> Result<Option<Input<E::Message>>, FatalError> {
+    fn on_hash_report(&mut self, from: NodeId, report: &HashReport) -> Result<(), FatalError> {
         let EngineStatus { membership, leader, .. } = self.core.engine().status();
         if !membership.contains(from) {
-            return Ok(None);
+            return Ok(());
         }
-        let [format, version] = report.versions();
         self.consistency.on_report(from, report, &membership, leader)?;
         self.shared.versions.on_report(from, report.version, &membership, clock::now());
-        self.shared.formats.on_report(from, format, &membership, clock::now());
         self.record_lag(from, &report.hashes);
-        if version >= rollback_check::PEER_VERSION_MIN {
-            self.send_rollback_message(from, self.rollbacks.report(self.core.applied()));
-        }
-        Ok(Some(Input::PeerVersion { peer: from, version }))
+        self.send_rollback_message(from, self.rollbacks.report(self.core.applied()));
+        Ok(())
     }
 
     fn send_rollback_message(&self, to: NodeId, message: Option<RollbackMessage>) {

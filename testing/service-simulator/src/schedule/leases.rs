@@ -1,5 +1,6 @@
-//! Checks that an overload does not end a lease that is renewed, and still ends a lease that is not.
+//! Checks that no lease ends early, and that an overload still ends a lease that is not renewed.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
@@ -7,17 +8,45 @@ use std::time::Duration;
 use etcd_proto::{LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use kv_api::mvcc::LeaseId;
 use kv_cli::grpc::Method;
-use runtime::time::{Instant, interval};
+use runtime::time::{Instant, interval, sleep};
 
 use super::clients::EtcdClient;
 use crate::{BoxError, Cluster};
 
 const TTL: Duration = Duration::from_secs(10);
-/// The log time is slower than real time while a commit takes over a second (`engine_core::log_ticker`). That is the case
-/// at least until the nodes have found their windows.
+/// A time to live does not run while a node applies nothing, as happens at least until the nodes have found their windows.
 const ABANDONED_LIFETIME_MAX: Duration = TTL.saturating_mul(2);
 const RENEWED: i64 = 1;
 const ABANDONED: i64 = 2;
+/// The time to live of the leases that [`abandon`] grants. It is shorter than most faults.
+const SHORT_TTL: Duration = Duration::from_secs(2);
+const LOOKUP_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Grants one lease after the other, and returns once a node has ended one before its time to live has passed since the
+/// grant was sent.
+pub(super) async fn abandon(cluster: Rc<Cluster>, client: EtcdClient) -> Result<Infallible, BoxError> {
+    let mut request = LeaseGrantRequest { id: ABANDONED, ttl: SHORT_TTL.as_secs().cast_signed() };
+    loop {
+        request.id += 1;
+        let (sent_at, mut holders) = (Instant::now(), BTreeSet::new());
+        // A grant that fails may still take effect.
+        let _ = client.call(async |it| it.unary::<LeaseGrantResponse>(Method::LeaseGrant, &request).await).await;
+        while sent_at.elapsed() < SHORT_TTL {
+            for id in cluster.ids() {
+                match cluster.kv(id).map(|kv| kv.lease(LeaseId(request.id), false).is_some()) {
+                    Some(true) => _ = holders.insert(id),
+                    Some(false) if holders.contains(&id) => {
+                        return Err(
+                            format!("expiry: a lease of {SHORT_TTL:?} ends after {:?}", sent_at.elapsed()).into()
+                        );
+                    }
+                    _ => _ = holders.remove(&id),
+                }
+            }
+            sleep(LOOKUP_INTERVAL).await;
+        }
+    }
+}
 
 /// Holds two leases, renews one of them, and returns once either behaves wrongly.
 pub(super) async fn hold(cluster: Rc<Cluster>, client: EtcdClient) -> Result<Infallible, BoxError> {

@@ -91,11 +91,11 @@ impl Load {
         for (number, (process, _)) in shared.clients.iter().enumerate() {
             monitors.extend(process.spawn(shared.clone().prepare(number)).await??);
         }
+        let lease_client = || EtcdClient::new(cluster.clone(), NodeId(1), plan.users > 0);
         if let Fault::Overload(_) = plan.fault {
-            monitors.push(spawn_local(leases::hold(
-                cluster.clone(),
-                EtcdClient::new(cluster.clone(), NodeId(1), plan.users > 0),
-            )));
+            monitors.push(spawn_local(leases::hold(cluster.clone(), lease_client())));
+        } else if !plan.is_quiet {
+            monitors.push(spawn_local(leases::abandon(cluster.clone(), lease_client())));
         }
         Ok(Load { shared, arrivals: None, monitors })
     }

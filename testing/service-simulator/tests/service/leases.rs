@@ -1,16 +1,17 @@
 //! Sessions and leases while nodes pause, lag or fail.
 
-use consensus_api::NodeId;
-use etcd_proto::{
-    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest,
-    LeaseTimeToLiveResponse,
-};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use consensus_api::{NodeId, ReplicatedLog};
+use etcd_proto::{LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use futures_util::FutureExt;
+use kv_api::mvcc::LeaseId;
 use kv_cli::grpc::Method;
 use kv_client::protocol::ErrorCode;
 use kv_client::{HttpSession, ReadOptions};
 use runtime::simulation::spawn_local;
-use runtime::time::{Instant, sleep};
+use runtime::time::{Instant, sleep, timeout};
 use service_simulator::Cluster;
 use service_simulator::peers::Path;
 
@@ -58,27 +59,93 @@ async fn a_follower_that_lags_renews_a_lease_before_it_has_caught_up(engine: &st
     assert!(cluster.status(follower).unwrap().applied_index < written, "the renewal waited for the follower");
 }
 
-async fn a_lease_has_its_full_time_after_a_switch_and_a_failover(engine: &str) {
-    let (cluster, [leader, ..]) = start(engine).await;
-    grant(&cluster, leader).await;
-    for step in ["switch", "failover"] {
-        sleep(10 * SECOND).await;
-        let (since, next) = (Instant::now(), if engine == "raft" { quorate::MULTI_PAXOS } else { quorate::RAFT });
-        match step {
-            "switch" => cluster.node(leader).unwrap().switch_engine(next).await.unwrap(),
-            _ => cluster.kill(cluster.leader().unwrap()),
+/// Grants lease 1 and opens a session.
+async fn grant_both(cluster: &Cluster, id: NodeId, ttl: Duration) -> HttpSession {
+    let request = LeaseGrantRequest { id: 1, ttl: ttl.as_secs().cast_signed() };
+    etcd(cluster, id).await.unary::<LeaseGrantResponse>(Method::LeaseGrant, &request).await.unwrap();
+    http(cluster, &[id]).open_session(ttl, TIMEOUT).await.unwrap()
+}
+
+/// Returns how long after `since` the first and the last of the lease and the session end at the leader.
+async fn lifetimes(cluster: &Cluster, session: &HttpSession, since: Instant) -> RangeInclusive<Duration> {
+    let mut first = None;
+    loop {
+        if let Some(kv) = cluster.leader().and_then(|leader| cluster.kv(leader)) {
+            let has_session = kv.open_sessions(None, usize::MAX).sessions.iter().any(|it| it.session == session.id());
+            match [has_session, kv.lease(LeaseId(1), false).is_some()] {
+                [true, true] => {}
+                [false, false] => return first.unwrap_or(since.elapsed())..=since.elapsed(),
+                _ => _ = first.get_or_insert(since.elapsed()),
+            }
         }
-        cluster.wait_for_leader().await.unwrap();
-        for id in cluster.ids().into_iter().filter(|id| cluster.node(*id).is_some()) {
-            let (channel, request) = (etcd(&cluster, id).await, LeaseTimeToLiveRequest { id: 1, keys: false });
-            let left: LeaseTimeToLiveResponse = channel.unary(Method::LeaseTimeToLive, &request).await.unwrap();
-            assert!(600.0 - left.ttl as f64 <= since.elapsed().as_secs_f64().ceil(), "{step}: {left:?}");
-        }
+        sleep(SECOND / 200).await;
     }
+}
+
+fn assert_within(lifetimes: &RangeInclusive<Duration>, ttl: Duration, late_max: Duration) {
+    assert!(ttl <= *lifetimes.start() && *lifetimes.end() <= ttl + late_max, "{lifetimes:?} instead of {ttl:?}");
+}
+
+async fn a_renewal_near_the_end_of_a_stall_of_all_disks_lasts_its_time_to_live(engine: &str) {
+    for (renewer, stall) in [(0, 4 * SECOND), (1, 4 * SECOND), (0, 3 * SECOND / 2)] {
+        let ((cluster, ids), ttl) = (start(engine).await, 8 * SECOND);
+        let (session, channel) = (grant_both(&cluster, ids[renewer], ttl).await, etcd(&cluster, ids[renewer]).await);
+        ids.iter().for_each(|id| cluster.set_disk_hung(*id, true));
+        let client = http(&cluster, &ids[..1]);
+        let _writer = spawn_local(async move {
+            for _ in 0..60 {
+                let _ = timeout(SECOND / 10, client.put(b"other", "v".into(), Default::default())).await;
+            }
+        });
+        sleep(stall - SECOND / 5).await;
+        let (sent_at, request) = (Instant::now(), LeaseKeepAliveRequest { id: 1 });
+        let lease = async { channel.start(Method::LeaseKeepAlive, &request, false).await?.message().await };
+        let repair = sleep(SECOND / 5).map(|()| ids.iter().for_each(|id| cluster.set_disk_hung(*id, false)));
+        let (lease, renewed, ()) = tokio::join!(lease, session.keep_alive(TIMEOUT), repair);
+        assert!(matches!(lease, Ok(LeaseKeepAliveResponse { ttl: 8, .. })) && renewed.is_ok(), "{lease:?} {renewed:?}");
+        assert_within(&lifetimes(&cluster, &session, sent_at).await, ttl, 2 * SECOND);
+    }
+}
+
+async fn planned_changes_of_the_leader_extend_nothing(engine: &str) {
+    let ((cluster, ids), ttl, sent_at) = (start(engine).await, 8 * SECOND, Instant::now());
+    let session = grant_both(&cluster, ids[0], ttl).await;
+    for next in [ids[1], ids[2]] {
+        sleep(2 * SECOND).await;
+        cluster.node(next).unwrap().transfer_leadership(Some(next)).await.unwrap();
+    }
+    sleep(2 * SECOND).await;
+    let next = if engine == "raft" { quorate::MULTI_PAXOS } else { quorate::RAFT };
+    cluster.node(ids[2]).unwrap().switch_engine(next).await.unwrap();
+    assert_within(&lifetimes(&cluster, &session, sent_at).await, ttl, SECOND / 5);
+}
+
+async fn an_outage_does_not_count_against_a_time_to_live(engine: &str) {
+    let ((cluster, ids), ttl, outage) = (start(engine).await, 4 * SECOND, 30 * SECOND);
+    let session = grant_both(&cluster, ids[0], ttl).await;
+    cluster.isolate(&ids);
+    sleep(outage).await;
+    cluster.isolate(&[]);
+    assert_within(&lifetimes(&cluster, &session, Instant::now()).await, ttl * 3 / 4, 3 * SECOND);
+}
+
+async fn a_long_time_to_live_ends_although_all_nodes_keep_restarting(engine: &str) {
+    let ((cluster, ids), ttl, sent_at) = (start(engine).await, 200 * SECOND, Instant::now());
+    let session = grant_both(&cluster, ids[0], ttl).await;
+    for _ in 0..2 {
+        sleep(75 * SECOND).await;
+        ids.iter().for_each(|id| cluster.kill(*id));
+        ids.iter().for_each(|id| cluster.start(*id).unwrap());
+    }
+    // Each restart loses the time since the last recorded age, and an election.
+    assert_within(&lifetimes(&cluster, &session, sent_at).await, ttl, 2 * 15 * SECOND);
 }
 
 with_each_engine!(
     sessions_that_are_kept_alive_survive_a_pause_of_a_single_node,
     a_follower_that_lags_renews_a_lease_before_it_has_caught_up,
-    a_lease_has_its_full_time_after_a_switch_and_a_failover,
+    a_renewal_near_the_end_of_a_stall_of_all_disks_lasts_its_time_to_live,
+    planned_changes_of_the_leader_extend_nothing,
+    an_outage_does_not_count_against_a_time_to_live,
+    a_long_time_to_live_ends_although_all_nodes_keep_restarting,
 );

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use consensus_api::{
-    EngineOption, EngineOptions, LeaseTiming, Limits, NodeId, OptionKind, OptionValue, PEER_VERSION, ReadMode,
-    SeededRandom, Timing, WriteQuorum,
+    EngineOption, EngineOptions, LeaseTiming, Limits, NodeId, OptionKind, OptionValue, ReadMode, SeededRandom, Timing,
+    WriteQuorum,
 };
 use engine_core::direct_acks::DIRECT_ACKS;
 use engine_multipaxos::options::RECONFIGURATION_WINDOW;
@@ -59,8 +59,6 @@ pub struct Knobs {
     /// The average interval between comparisons of digests and flushes of tables.
     pub maintenance_interval_ms: u64,
     pub unguarded: bool,
-    /// The steady runs and a quarter of the others measure round trips. The rest behave as during an upgrade from 0.1.
-    pub peer_version: u32,
     /// Whether the run has the service client, the fast path and the reference model of the store.
     pub has_service_workload: bool,
 }
@@ -106,11 +104,6 @@ impl Knobs {
             snapshot_requests_permille: 0,
             maintenance_interval_ms: one_of(random, [100, 500]),
             unguarded: case.unguarded,
-            peer_version: if matches!(case.seed % 8, 3 | 5) || case.profile == Profile::Steady {
-                PEER_VERSION
-            } else {
-                0
-            },
             has_service_workload: case.profile == Profile::Service,
         };
         if case.profile != Profile::Swarm {
@@ -379,7 +372,7 @@ impl Knobs {
             checks_store: self.has_service_workload,
             corrupt_chunks_permille: self.corrupt_chunks_permille,
             unguarded: self.unguarded,
-            peer_version: self.peer_version,
+            delivers_monitoring: true,
             sync_spike_every: if seed % 8 == 3 { 16 } else { 0 },
             commits_alone: None,
             trace_max,

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use consensus_api::{NodeId, OptionValue, PEER_VERSION, ReadMode, SeededRandom};
+use consensus_api::{NodeId, OptionValue, ReadMode, SeededRandom};
 use engine_core::direct_acks::DIRECT_ACKS;
 use engine_core::local_reads::{
     LOCAL_READS_CHECK_CLOCK, LOCAL_READS_CLOCK_SKEW_MS, LOCAL_READS_HOLD_MS, LOCAL_READS_INTERVAL_MS,
@@ -33,7 +33,6 @@ impl fmt::Display for Regional {
 impl Knobs {
     pub(super) fn switch_on(&mut self, option: Regional, seed: u64) {
         let random = &mut SeededRandom::new(seed ^ 0x7265_6769_6f6e);
-        self.peer_version = PEER_VERSION;
         if option == Regional::DirectAcks {
             self.options.set(&DIRECT_ACKS, OptionValue::Bool(true));
             self.without_direct_acks = (random.below(4) == 0).then(|| NodeId(1 + random.below(self.nodes)));

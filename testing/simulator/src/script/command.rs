@@ -316,7 +316,7 @@ impl Command {
         (config.links.delay, config.sync) = (exactly(link_ms), exactly(sync_ms));
         config.links.bytes_per_second = link_bytes_per_ms.map(|bytes| bytes * 1000);
         config.cpu.per_record = Duration::from_micros(entry_cpu_us.unwrap_or(0));
-        config.peer_version = if *replace_slow_leader == Some(true) { consensus_api::PEER_VERSION } else { 0 };
+        config.delivers_monitoring = *replace_slow_leader == Some(true);
         if *direct_acks == Some(true) {
             config = config.with_direct_acks();
         }

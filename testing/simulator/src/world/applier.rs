@@ -142,6 +142,7 @@ impl World {
         for news in self.checks.executed(id, entries, replies)? {
             self.record(Event::Store(id, news));
         }
+        self.check_expiry(id, entries, replies)?;
         self.compare_store(id)?;
         if through.0.is_multiple_of(DIGEST_EVERY) {
             self.compare_digest(id)?;

@@ -13,6 +13,7 @@ pub(crate) struct Clock {
     local: MonoTime,
     ppm: i64,
     base_ppm: i64,
+    highest_ppm: i64,
     /// The cached result of [`Clock::world`], which is called repeatedly with the same deadline.
     last_lookup: Cell<(MonoTime, MonoTime)>,
 }
@@ -23,7 +24,8 @@ impl Clock {
     /// Creates a clock that is `offset` ahead of world time and gains `ppm` microseconds per second.
     pub(crate) fn new(offset: Duration, ppm: i64) -> Clock {
         let (world, local) = (MonoTime::default(), MonoTime::default() + offset);
-        let mut clock = Clock { world, local, ppm: 0, base_ppm: 0, last_lookup: Cell::new((local, world)) };
+        let mut clock =
+            Clock { world, local, ppm: 0, base_ppm: 0, highest_ppm: 0, last_lookup: Cell::new((local, world)) };
         clock.set_rate(MonoTime::default(), ppm);
         clock.base_ppm = clock.ppm;
         clock
@@ -33,7 +35,13 @@ impl Clock {
     pub(crate) fn set_rate(&mut self, now: MonoTime, ppm: i64) {
         (self.local, self.world) = (self.local(now), now);
         self.ppm = ppm.clamp(-PPM_MAX, PPM_MAX);
+        self.highest_ppm = self.highest_ppm.max(self.ppm);
         self.last_lookup.set((self.local, self.world));
+    }
+
+    /// Returns the most that this clock may have measured during a span of the world's time.
+    pub(crate) fn at_highest_rate(&self, span: Duration) -> Duration {
+        span.mul_f64(1.0 + self.highest_ppm as f64 / PARTS as f64)
     }
 
     pub(crate) fn restore_rate(&mut self, now: MonoTime) {

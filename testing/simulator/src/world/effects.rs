@@ -30,6 +30,9 @@ use crate::world::{World, disks};
 /// A message with a larger value is not encoded, so that all nodes share the memory of its value.
 const ENCODED_BYTES_MAX: usize = 16 << 10;
 
+/// The periodic messages that belong to no protocol, and need no response unless they arrive.
+const MONITORING_MESSAGES: [&str; 2] = ["Measure", "Clock"];
+
 impl World {
     /// Steps a running node, and dispatches the effects now or a little later, together with those of further inputs.
     pub(crate) fn input(&mut self, id: NodeId, cause: Event, input: Input<AnyMessage>) -> Result<(), Violation> {
@@ -131,6 +134,9 @@ impl World {
 
     fn send(&mut self, from: NodeId, outgoing: Outgoing<AnyMessage>) -> Result<(), Violation> {
         let Outgoing { to, lane, message, .. } = outgoing;
+        if !self.config.delivers_monitoring && MONITORING_MESSAGES.contains(&message.name().as_str()) {
+            return Ok(());
+        }
         let found = message.check_sent(Sending { from, era: Default::default(), invariants: &mut self.invariants });
         found.or_else(|error| self.checks.invariant_violated(error))?;
         if let Some((node, status)) = self.nodes.get(&from).and_then(|node| Some((node, node.status()?))) {

@@ -208,7 +208,7 @@ impl World {
 
     /// Returns the leader if its only fault is a long delay to all other voters, and these are healthy and could replace it.
     pub(crate) fn replaceable_slow_leader(&self) -> Option<NodeId> {
-        let is_on = self.config.peer_version > 0 && self.config.options.is_on(&REPLACE_SLOW_LEADER);
+        let is_on = self.config.options.is_on(&REPLACE_SLOW_LEADER);
         let leader = self.leader().filter(|id| is_on && self.is_healthy(*id) && self.are_links_timely())?;
         let members = self.status(leader)?.membership;
         let others: Nodes = members.all_voters().filter(|id| *id != leader).collect();

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use consensus_api::{Limits, LogIndex, NodeId, OptionValue, PEER_VERSION, ReadMode, RequestId};
+use consensus_api::{Limits, LogIndex, NodeId, OptionValue, ReadMode, RequestId};
 use engine_raft::Raft;
 use engine_raft::options::EARLY_APPENDS;
 use simulator::schedule::Regional;
@@ -21,7 +21,6 @@ scenarios! {
         an_append_does_not_count_as_the_copy_of_the_leader,
         a_get_at_the_leader_sees_a_put_that_only_a_follower_knows_to_be_committed,
         no_member_counts_under_a_leader_without_the_option,
-        a_peer_of_an_earlier_version_gets_no_direct_acknowledgement,
         the_commit_index_of_the_leader_replaces_a_lost_acknowledgement,
         acknowledgements_do_not_delay_an_election,
         a_follower_takes_a_snapshot_beyond_the_commit_index_of_its_leader,
@@ -83,7 +82,7 @@ fn the_option_adds_no_other_kind_of_message<P: MessageNames>() {
         });
         BTreeSet::from_iter(kinds)
     };
-    let without_option = WorldConfig { peer_version: PEER_VERSION, ..WorldConfig::default() };
+    let without_option = WorldConfig::default();
     let added = &kinds_with(with_option()) - &kinds_with(without_option);
     assert_eq!(Vec::from_iter(added), [DIRECT_ACK]);
 }
@@ -115,13 +114,6 @@ fn no_member_counts_under_a_leader_without_the_option<P: MessageNames>() {
     sim.write(TWO);
     assert_eq!([ONE, THREE].map(|node| sync_and_acknowledge_to_two(&mut sim, node)), [0, 1]);
     assert!(!sim.acknowledged(put), "a get at the leader would miss the put");
-    sim.stabilize();
-    assert!(sim.acknowledged(put));
-}
-
-fn a_peer_of_an_earlier_version_gets_no_direct_acknowledgement<P: MessageNames>() {
-    let (mut sim, put) = with_put_in_flight::<P>(WorldConfig { peer_version: 0, ..with_option() });
-    assert_eq!([ONE, THREE].map(|node| sync_and_acknowledge_to_two(&mut sim, node)), [0, 0]);
     sim.stabilize();
     assert!(sim.acknowledged(put));
 }

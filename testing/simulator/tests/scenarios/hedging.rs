@@ -4,8 +4,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use consensus_api::{MonoTime, NodeId, OptionValue, ReadMode, RequestId};
+use engine_core::REPLACE_SLOW_LEADER;
 use engine_quepaxa::QuePaxa;
-use engine_quepaxa::options::{HEDGING_DELAY_US, REPLACE_SLOW_LEADER};
+use engine_quepaxa::options::HEDGING_DELAY_US;
 use linearizability::{CheckResult, Model};
 use simulator::WorldConfig;
 use simulator::clients::{Clients, Workload};
@@ -82,7 +83,7 @@ impl SlowLinks {
 #[test]
 fn writes_do_not_wait_for_a_leader_whose_links_take_200_ms() {
     for replaces_leader in [false, true] {
-        let mut config = WorldConfig { peer_version: consensus_api::PEER_VERSION, ..WorldConfig::default() };
+        let mut config = WorldConfig { delivers_monitoring: true, ..WorldConfig::default() };
         config.options.set(&REPLACE_SLOW_LEADER, OptionValue::Bool(replaces_leader));
         let (mut sim, mut links) = (warm(config), SlowLinks::default());
         for _ in 0..80 {

@@ -170,11 +170,7 @@ fn spikes_of_the_leaders_disk_cause_no_transfer<P: MessageNames>() {
 
 /// The queue of a full uplink is such a delay. The pauses last 8, 32, 128 and 512 election timeouts.
 fn a_delay_that_follows_the_leadership_causes_few_transfers<P: MessageNames>() {
-    let mut sim = Sim::<P>::running_with(WorldConfig {
-        nodes: 5,
-        peer_version: consensus_api::PEER_VERSION,
-        ..WorldConfig::default()
-    });
+    let mut sim = Sim::<P>::running_with(WorldConfig { nodes: 5, delivers_monitoring: true, ..WorldConfig::default() });
     sim.campaign(ONE);
     sim.run(1);
     let mut transfers = 0;

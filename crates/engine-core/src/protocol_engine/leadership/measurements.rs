@@ -7,7 +7,7 @@
 //! A round trip is the minimum of the last samples. A leader is busier than its followers, so the median would make every
 //! leader of a loaded cluster look slow.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use consensus_api::{LogIndex, Membership, MonoTime, NodeId, Protocol};
@@ -15,8 +15,6 @@ use consensus_api::{LogIndex, Membership, MonoTime, NodeId, Protocol};
 use crate::ProtocolEngine;
 use crate::probe::{Measure, Measurement, Probe, RoundTrips};
 
-/// The first [version](consensus_api::PEER_VERSION) that knows measurements.
-const PEER_VERSION_MIN: u32 = 1;
 /// Shorter times are no reason to move the leadership.
 pub(super) const NEGLIGIBLE: Duration = Duration::from_millis(5);
 /// A peer counts as unreachable if no measurement has arrived for this many election timeouts.
@@ -29,8 +27,6 @@ const RATE_UNIT: u32 = 64;
 /// What a node has measured.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Measurements {
-    // The peers whose version knows measurements.
-    measurable: BTreeSet<NodeId>,
     pub(super) peers: BTreeMap<NodeId, MeasuredPeer>,
     pub(super) request_rate: u32,
     decays_at: MonoTime,
@@ -63,14 +59,7 @@ impl MeasuredPeer {
 
 impl Measurements {
     pub(crate) fn count_request(&mut self) {
-        if !self.measurable.is_empty() {
-            self.request_rate = self.request_rate.saturating_add(RATE_UNIT);
-        }
-    }
-
-    /// Returns whether a peer has reported a version that knows measurements and direct acknowledgements.
-    pub(crate) fn is_current(&self, peer: NodeId) -> bool {
-        self.measurable.contains(&peer)
+        self.request_rate = self.request_rate.saturating_add(RATE_UNIT);
     }
 
     /// Returns the peers whose last measurement has not expired.
@@ -99,14 +88,6 @@ impl Measurements {
 }
 
 impl<P: Protocol> ProtocolEngine<P> {
-    pub(crate) fn on_peer_version(&mut self, peer: NodeId, version: u32) {
-        if version >= PEER_VERSION_MIN {
-            self.measurements.measurable.insert(peer);
-        } else {
-            self.measurements.measurable.remove(&peer);
-        }
-    }
-
     /// At the leader, requests measurements if they are due.
     pub(super) fn measure_if_due(&mut self, members: &Membership, is_urgent: bool) {
         let Measurements { peers, requested_at, .. } = &mut self.measurements;
@@ -122,10 +103,9 @@ impl<P: Protocol> ProtocolEngine<P> {
     fn measure_voters(&mut self, members: &Membership, measures_voters: bool, must_have_applied: LogIndex) {
         let request =
             Measure { sent_at_micros: self.now.micros, boot: self.config.boot, measures_voters, must_have_applied };
-        for voter in members.all_voters() {
-            if self.measurements.measurable.contains(&voter) {
-                self.send_probe(voter, Probe::Measure(request));
-            }
+        let me = self.config.node;
+        for voter in members.all_voters().filter(|voter| *voter != me) {
+            self.send_probe(voter, Probe::Measure(request));
         }
     }
 
