@@ -39,6 +39,15 @@ impl QuePaxaProtocol {
         Value { log_time: LogTime::default(), payload: Payload::Leader(epoch) }
     }
 
+    /// Returns this node's claim if the claim waits for a later slot. It then takes every slot that the node starts.
+    ///
+    /// A slot is the slowest while there is no leader. A claim behind the node's backlog would wait for all those slots, and
+    /// again after each loss. The commands that give way are retried, as after any lost slot.
+    pub(crate) fn claim_ahead_of_backlog(&self, slot: LogIndex) -> Option<Value> {
+        let is_waiting = slot < self.election.slot && self.may_lead() && self.followed().is_none();
+        is_waiting.then(|| self.claim_of(self.config.node, self.config.boot))
+    }
+
     pub(crate) fn may_lead(&self) -> bool {
         self.leader.is_none() && self.is_voter() && !self.is_disk_stalled
     }

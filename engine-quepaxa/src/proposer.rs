@@ -244,7 +244,8 @@ impl QuePaxaProtocol {
     }
 
     fn join_slot(&mut self, slot: LogIndex) -> DrivenSlot {
-        let value = self.proposer.reserved.remove(&slot).unwrap_or(Value::NOOP);
+        let reserved = self.proposer.reserved.remove(&slot);
+        let value = self.claim_ahead_of_backlog(slot).or(reserved).unwrap_or(Value::NOOP);
         if let Slot::Recorded(register) = self.held_in(slot, self.log.epoch()) {
             let (step, proposal) = register.starting_point();
             return DrivenSlot::new(SlotProposer::new(step, proposal), self.now);

@@ -10,6 +10,7 @@ use engine_quepaxa::options::HEDGING_DELAY_US;
 use linearizability::{CheckResult, Model};
 use simulator::WorldConfig;
 use simulator::clients::{Clients, Workload};
+use simulator::faults::plan::Fault;
 use simulator::trace::Packet;
 use simulator::world::{LinkFaults, PacketFilter, SpanUs};
 
@@ -52,6 +53,23 @@ fn a_crash_of_the_leader_delays_writes_far_less_than_an_election_timeout() {
         sim.restart(ONE);
         sim.converges(&ALL);
         assert_eq!(sim.value(ONE, "k"), Some("x".repeat(30)));
+    }
+}
+
+/// With this little memory, a node drives one slot at a time, and the backlog takes many seconds.
+#[test]
+fn a_claim_does_not_wait_behind_a_backlog_of_hedged_writes() {
+    for seed in 1..=5 {
+        let mut config = with_hedging_delay(1, seed);
+        config.limits = config.limits.with(|limits| limits.uncommitted_bytes_max = 2_000);
+        let mut sim = warm(config);
+        sim.inject(Fault::SlowDisks(Duration::from_millis(300)), seed);
+        sim.crash(ONE);
+        for (number, node) in [TWO, THREE].into_iter().cycle().take(20).enumerate() {
+            sim.put(node, format!("k{number}"), vec![0; 300]);
+        }
+        sim.run(1);
+        sim.elects_leader_within(10);
     }
 }
 
