@@ -8,6 +8,7 @@
 mod change_membership;
 mod events;
 mod leader_transfer;
+mod read_barrier;
 mod switch_engine;
 #[cfg(test)]
 pub(crate) mod test_harness;
@@ -356,32 +357,7 @@ impl ReplicatedLog for Replica {
     }
 
     async fn read_barrier(&self, mode: ReadMode, timeout: Duration) -> Result<LogIndex, RequestError> {
-        let since = Instant::now();
-        let awaits = if mode == ReadMode::Log { Awaits::Entry } else { Awaits::Index };
-        let deadline = since + timeout;
-        let request = |id| Request::Read { id, mode };
-        let mut needs_leader = !matches!(mode, ReadMode::Quorum | ReadMode::Local);
-        loop {
-            let response = if needs_leader {
-                self.request_leader(deadline, timeout, awaits, request).await?
-            } else {
-                self.request_once(deadline, std::future::pending(), awaits, request).await?
-            };
-            match response {
-                Some(Response::Ready(index)) => return Ok(index),
-                Some(Response::Applied(applied)) => return Ok(applied.index),
-                // The cluster has switched to an engine without quorum reads.
-                Some(Response::Rejected(Rejection::NoLeader | Rejection::NotLeader { .. })) => needs_leader = true,
-                // The leader has changed, or a snapshot has replaced the read's entry. Repeat the read.
-                Some(Response::Unknown) | None if Instant::now() < deadline => {}
-                // A read changes nothing, so its outcome is never unknown. Without a quorum, the applier would be idle.
-                Some(Response::Unknown) | None => {
-                    let no_quorum = Rejection::NoQuorum { waited_ms: millis(since.elapsed()) };
-                    return Err(self.lag_of_state_machine(Duration::ZERO).unwrap_or(no_quorum).into());
-                }
-                other => return Err(self.unexpected(other, since)),
-            }
-        }
+        self.barrier(mode, timeout).await
     }
 
     fn status(&self) -> ReplicaStatus {

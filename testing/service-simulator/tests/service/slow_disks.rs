@@ -10,7 +10,7 @@ use runtime::time::{Instant, sleep};
 use service_simulator::Cluster;
 use service_simulator::peers::Path;
 
-use crate::{SECOND, http, start};
+use crate::{SECOND, get, http, put, start};
 
 const SYNC: Duration = Duration::from_millis(950);
 const CLIENTS: u64 = 120;
@@ -66,7 +66,20 @@ async fn full_links_keep_their_goodput_and_their_leader(engine: &str) {
     assert!(outcomes.iter().all(|(_, ballot)| *ballot == outcomes[0].1));
 }
 
+async fn a_read_does_not_wait_for_its_timeout_at_a_node_whose_disk_hangs(engine: &str) {
+    for hung in 0..2 {
+        let (cluster, ids) = start(engine).await;
+        cluster.set_disk_hung(ids[hung], true);
+        put(&cluster, ids[2], "new").await.unwrap();
+        sleep(SECOND / 10).await;
+        let since = Instant::now();
+        let outcome = get(&cluster, ids[hung]).await;
+        assert!(outcome.is_err() && since.elapsed() <= 3 * SECOND, "{outcome:?} after {:?}", since.elapsed());
+    }
+}
+
 with_each_engine!(
+    a_read_does_not_wait_for_its_timeout_at_a_node_whose_disk_hangs,
     full_links_keep_their_goodput_and_their_leader,
     impatient_clients_keep_their_goodput,
     goodput_of_impatient_clients_returns_after_an_election,
