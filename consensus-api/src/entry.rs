@@ -58,7 +58,7 @@ pub enum Payload {
         /// The new configuration.
         membership: Arc<Membership>,
     },
-    /// Advances the log time while there are sessions and no client writes.
+    /// Advances the log time while the state machine asks for that and no client writes.
     Tick,
     /// Ends an era: the era's later entries are void, and `engine` continues with the same members. If the members have
     /// changed since `membership`, the StopSign itself is void.

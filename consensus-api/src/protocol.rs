@@ -81,7 +81,7 @@ use crate::time::{LogTime, MonoTime};
 ///   effect. Its leader may also get a command of another node, which it must not number.
 /// - It raises the timestamp of a command to the last [`ProtocolInput::Clock`] when it proposes the command.
 /// - [`Leadership::leader`] names the one node that coordinates. That node appends ticks, checks membership changes,
-///   ends eras and expires etcd's leases. A protocol can agree on that node with [`Payload::Leader`].
+///   ends eras and expires sessions and leases. A protocol can agree on that node with [`Payload::Leader`].
 /// - State that does not fit into an entry belongs in [`Write::slot_states`]. A slot with a state must have an entry,
 ///   and a committed value must be on a write quorum as an entry, not only in slot states.
 /// - If nodes decide without the leader, ReadIndex and leases are unsafe. [`read_mode`](Self::read_mode) must then map
@@ -291,8 +291,8 @@ pub enum ProtocolInput<M> {
     },
     /// The timestamp of an entry that this node would append now. This input precedes every other input of a protocol
     /// that [appends at any node](EngineInfo::appends_at_any_node). Such a protocol must raise the timestamp of a command
-    /// to this value when it proposes the command. Otherwise a renewal from a node whose clock lags would count from too
-    /// early a time.
+    /// to this value when it proposes the command. Otherwise a command that has waited would carry an outdated
+    /// time.
     Clock {
         /// The current log time.
         log_time: LogTime,

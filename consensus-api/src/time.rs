@@ -54,8 +54,8 @@ impl fmt::Display for MonoTime {
     }
 }
 
-/// The timestamp of an entry. It advances at the rate of real time, except that an outage, a pause or a clock jump
-/// advances it only a little; see `engine_core::log_ticker`.
+/// The timestamp of an entry. It follows real time while the cluster has a leader, and stands still while it has none; see
+/// `engine_core::log_clock`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LogTime {
     /// Milliseconds since the log began.

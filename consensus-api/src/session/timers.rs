@@ -17,10 +17,15 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::deadline;
 use crate::time::LogTime;
 
 /// The maximum number of timers. With this many, the renewals of a shared timer differ in age by a few percent.
 const TIMERS_MAX: usize = 256;
+/// Renewals that are applied within this time share a timer at once, which keeps [`RenewalTimers::advance`] cheap.
+const RESOLUTION_US: i128 = 10_000;
+/// How often the log records a bound. A restart of all nodes extends a time to live by up to this much.
+const BOUND_INTERVAL_MS: u64 = 10_000;
 const MICROS_PER_MILLI: i128 = 1000;
 
 /// What a node's timers have measured, in a form that holds at every node and at any later time.
@@ -31,6 +36,13 @@ pub struct AgeBound {
     pub renewed_before: LogTime,
     /// A covered renewal with the log time `t` was sent at least `horizon - t` ago.
     pub horizon: LogTime,
+}
+
+impl AgeBound {
+    /// Returns whether this bound is worth storing, if the stored bound covers the renewals before `covered`.
+    pub fn is_due_after(self, covered: LogTime) -> bool {
+        deadline(covered, BOUND_INTERVAL_MS) < self.renewed_before
+    }
 }
 
 /// The timer of the renewals whose log times lie between its `from` and that of the next timer. All times are in microseconds.
@@ -93,6 +105,11 @@ impl RenewalTimers {
     fn start(&mut self, from: LogTime) {
         self.timers.truncate(self.timers.partition_point(|timer| timer.from < from));
         self.timers.push(Timer { from, started_at: self.stopwatch_us, offset: micros(from) - self.stopwatch_us });
+        if let [.., earlier, _, _] = self.timers[..]
+            && self.stopwatch_us - earlier.started_at < RESOLUTION_US
+        {
+            self.merge(self.timers.len() - 2);
+        }
     }
 
     fn credit(&mut self, AgeBound { renewed_before, horizon }: AgeBound) {
@@ -114,7 +131,10 @@ impl RenewalTimers {
             let age = self.stopwatch_us - second.started_at + 1;
             (first.offset - second.offset).abs().saturating_mul(MICROS_PER_MILLI * MICROS_PER_MILLI) / age
         };
-        let Some(at) = (0..self.timers.len() - 1).min_by_key(loss) else { return };
+        (0..self.timers.len() - 1).min_by_key(loss).into_iter().for_each(|at| self.merge(at));
+    }
+
+    fn merge(&mut self, at: usize) {
         let second = self.timers.remove(at + 1);
         let first = &mut self.timers[at];
         (first.started_at, first.offset) = (second.started_at, first.offset.min(second.offset));

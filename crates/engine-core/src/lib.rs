@@ -1,7 +1,7 @@
 //! The parts that consensus protocols share. Nothing in this crate does I/O.
 //!
 //! [`ProtocolEngine`] turns a [`Protocol`](consensus_api::Protocol) into an [`Engine`](consensus_api::Engine). It adds
-//! request [`forwarding`], the delivery of committed entries ([`apply_queue`]), the log time ([`log_ticker`]),
+//! request [`forwarding`], the delivery of committed entries ([`apply_queue`]), the log time ([`log_clock`]),
 //! the rules by which a leader gives up its leadership, and two options for clusters across regions: [`direct_acks`] and
 //! [`local_reads`].
 //! [`Switchable`] combines protocols, so that a running cluster can switch between them.
@@ -30,7 +30,7 @@ pub mod inflights;
 pub mod leader_transfer;
 pub mod lease;
 pub mod local_reads;
-pub mod log_ticker;
+pub mod log_clock;
 pub mod log_writer;
 pub mod membership_log;
 pub mod probe;

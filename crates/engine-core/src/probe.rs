@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use consensus_api::{Ballot, LogIndex, MonoTime, NodeId};
+use consensus_api::{Ballot, LogIndex, LogTime, MonoTime, NodeId};
 use serde::{Deserialize, Serialize};
 
 /// A probe or its response.
@@ -26,6 +26,8 @@ pub enum Probe {
     Measure(Measure),
     /// Responds to [`Probe::Measure`].
     Measurement(Box<Measurement>),
+    /// The [log time](crate::log_clock) of a leader that has appended nothing for a while. It has no response.
+    Clock(LogTime),
 }
 
 /// A node's round trip to each peer that responds to it.

@@ -441,10 +441,7 @@ fn an_idle_leader_ticks_when_asked_and_the_log_time_advances() {
     node.tick(60);
     assert_eq!(ticks(&node), 0, "a follower does not tick");
     node.step(Input::Campaign);
-    node.tick(7);
-    assert_eq!(ticks(&node), 0, "a new leader accepts writes for a quarter of the interval first");
-    node.tick(1);
-    assert_eq!(ticks(&node), 1, "the latest timestamp is older than the interval");
+    assert_eq!(ticks(&node), 1, "the interval has passed");
     node.propose(1);
     commit(&mut node);
     assert!(node.engine.deadline() <= node.now + Duration::from_millis(30));
@@ -456,19 +453,6 @@ fn an_idle_leader_ticks_when_asked_and_the_log_time_advances() {
     node.sync();
     let time = |index| node.disk.entries[&LogIndex(index)].log_time.millis;
     assert_eq!(time(3), time(2) + 30);
-}
-
-#[test]
-fn a_pause_of_the_leader_advances_the_log_time_by_two_intervals_at_most() {
-    let mut node = leader();
-    node.receive(3, Script::SetLeader(node.ballot()));
-    node.step(Input::SetTickInterval { every: Some(Duration::from_millis(30)) });
-    node.propose(1);
-    commit(&mut node);
-    node.tick(10_000);
-    node.sync();
-    let time = |index| node.disk.entries[&LogIndex(index)].log_time.millis;
-    assert_eq!((ticks(&node), time(2)), (1, time(1) + 60));
 }
 
 /// Clients cannot renew their sessions, because the leader rejects writes during a transfer.
@@ -488,23 +472,18 @@ fn the_log_time_does_not_advance_during_failed_transfers() {
     assert_eq!(times, [0; 5]);
 }
 
-/// Multi-Paxos may choose the last of these entries and replace the earlier entries with no-ops.
 #[test]
-fn uncommitted_entries_together_advance_the_log_time_by_two_intervals_at_most() {
+fn the_log_time_follows_real_time_while_nothing_is_committed() {
     let mut node = leader();
     node.receive(3, Script::SetLeader(node.ballot()));
     node.step(Input::SetTickInterval { every: Some(Duration::from_millis(30)) });
-    node.propose(1);
-    commit(&mut node);
-    for sequence in 2..=5 {
-        node.tick(25);
+    for sequence in 1..=5 {
         node.propose(sequence);
+        node.tick(25);
     }
-    commit(&mut node);
-    node.propose(6);
     node.sync();
     let times: Vec<u64> = node.disk.entries.values().map(|entry| entry.log_time.millis).collect();
-    assert_eq!(times, [0, 25, 50, 60, 60, 85].map(|millis| times[0] + millis));
+    assert_eq!(times, [0, 25, 50, 75, 100].map(|millis| times[0] + millis));
 }
 
 #[test]

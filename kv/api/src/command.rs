@@ -62,7 +62,7 @@ pub enum Command {
         /// The condition that must hold for the write to happen.
         expect: Expect,
     },
-    /// Opens a session, which expires after `ttl_ms` of log time without a request. Each copy of the command opens
+    /// Opens a session, which expires after `ttl_ms` without a request. Each copy of the command opens
     /// another session; if its reply is lost, that session expires unused.
     OpenSession {
         /// The requested time to live, in milliseconds.

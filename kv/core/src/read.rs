@@ -331,29 +331,19 @@ impl Reader {
         self.backend.kv.alarms()
     }
 
-    /// Looks up a lease, with its keys if `with_keys` is set. Returns `None` if the lease does not exist. After a
-    /// leader change, the remaining time is [`LeaseInfo::restarted_ms`]. The reservation and the errors are those of
-    /// [`Reader::execute_for`].
+    /// Looks up a lease, with its keys if `with_keys` is set. Returns `None` if the lease does not exist.
+    /// The reservation and the errors are those of [`Reader::execute_for`].
     pub async fn lease(
         &self,
         principal: &Principal,
         id: LeaseId,
         with_keys: bool,
     ) -> Result<(Option<LeaseInfo>, Reservation), Error> {
-        let engine = self.backend.log.status().engine;
-        let read = move |kv: &KvReader| (kv.lease_expiry(), kv.lease(id, with_keys));
-        let bytes_of = |(_, lease): &(_, Option<LeaseInfo>)| {
+        let read = move |kv: &KvReader| kv.lease(id, with_keys);
+        let bytes_of = |lease: &Option<LeaseInfo>| {
             lease.iter().flat_map(|lease| &lease.keys).map(|key| key.len().max(size_of::<Data>())).sum()
         };
-        let ((expiry, mut lease), reservation) = self.read_list(self.auth.account(principal), read, bytes_of).await?;
-        // The new leader's first `Expire` command will restart all leases, but has not been applied yet. Compare the
-        // leader's id separately, because a Raft follower's ballot names its vote, not its leader.
-        if let (Some(expiry), Some(lease)) = (expiry, &mut lease)
-            && (expiry.leader.round < engine.ballot.round || engine.leader.is_some_and(|id| id != expiry.leader.node))
-        {
-            lease.remaining_ms = lease.restarted_ms;
-        }
-        Ok((lease, reservation))
+        self.read_list(self.auth.account(principal), read, bytes_of).await
     }
 
     /// Returns the ids of all leases, in the order of their deadlines. The reservation and the errors are those of

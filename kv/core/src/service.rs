@@ -17,7 +17,7 @@ use crate::read::Reader;
 use crate::scrub::Scrubber;
 use crate::space::{Disk, SpaceMonitor};
 use crate::status::Status;
-use crate::tasks::{lease_expiry, membership_monitor, publish};
+use crate::tasks::{expiry, membership_monitor, publish};
 use crate::watch::{RevisionSignal, Watches};
 use crate::write::{MvccWriter, Writer};
 use replica::scrub::Scrub;
@@ -90,7 +90,7 @@ impl Service {
             self.space.run(),
             self.metrics.record_history(),
             membership_monitor::run(&self.backend, wants_vote),
-            lease_expiry::run(&self.backend, &self.writer),
+            expiry::run(&self.backend),
             publish::run(&self.backend, &self.writer, etcd_url),
         );
     }

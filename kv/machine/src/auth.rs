@@ -8,6 +8,8 @@
 //!   0xa1 ‖ version ‖ batch      void at any other version
 //!   0xa2 ‖ version ‖ change     the same
 //!   0xa3 ‖ version ‖ step       the same, for a step of an import
+//!   0xa4 ‖ either form of batch  since version 0.3, whose sessions end only by an `Expiry`
+//!   0xa5 ‖ expiry               never void
 //! ```
 //!
 //! An [`AuthChange`] is not a command, so no request of a client can contain one.
@@ -20,6 +22,8 @@ use consensus_api::codec::{self, CodecError};
 use kv_api::{Batch, Grant, ImportRequest, KeySet, UserRole};
 use serde::{Deserialize, Serialize};
 
+use crate::sessions::expiry::Expiry;
+
 /// The reply to a void entry. Nothing changed; check the permissions again.
 pub const AUTH_CHANGED_REPLY: &[u8] = b"auth changed";
 
@@ -31,6 +35,8 @@ static ROOT_GRANT: Grant = Grant::CLUSTER_ADMIN;
 const BATCH_TAG: u8 = 0xa1;
 const CHANGE_TAG: u8 = 0xa2;
 const IMPORT_TAG: u8 = 0xa3;
+const TIMED_TAG: u8 = 0xa4;
+const EXPIRY_TAG: u8 = 0xa5;
 
 /// The users, and whether authentication is enabled. The node that proposes a change limits the number and size of the
 /// users.
@@ -119,13 +125,22 @@ pub(crate) enum EntryContent<'a> {
     Change(AuthChange),
     Void,
     Import(ImportRequest),
+    Expiry(Expiry),
+}
+
+impl Expiry {
+    /// Encodes the entry, whose reply is empty.
+    pub fn encode(&self) -> Result<Bytes, CodecError> {
+        encode_after(&[EXPIRY_TAG], self)
+    }
 }
 
 impl AuthState {
-    /// Encodes the entry for a batch that this state allows. While authentication is disabled, the entry is the plain
-    /// batch.
+    /// Encodes the entry for a batch that this state allows. While authentication is disabled, the entry names no version.
     pub fn encode_batch(&self, batch: &Batch) -> Result<Bytes, CodecError> {
-        if self.is_enabled { self.encode_tagged(BATCH_TAG, batch) } else { batch.encode() }
+        let [a, b, c, d] = self.version.to_le_bytes();
+        let tags = [TIMED_TAG, BATCH_TAG, a, b, c, d];
+        encode_after(if self.is_enabled { &tags } else { &tags[..1] }, batch)
     }
 
     /// Encodes the entry for a change to this state. The entry's reply is empty, or [`AUTH_CHANGED_REPLY`].
@@ -140,11 +155,7 @@ impl AuthState {
     }
 
     fn encode_tagged(&self, tag: u8, content: &impl Serialize) -> Result<Bytes, CodecError> {
-        let mut out = Vec::with_capacity(1 + size_of::<u32>() + codec::encoded_bytes(content)?);
-        out.push(tag);
-        out.extend(self.version.to_le_bytes());
-        codec::encode_into(content, &mut out)?;
-        Ok(out.into())
+        encode_after(&[&[tag], &self.version.to_le_bytes()[..]].concat(), content)
     }
 
     /// Returns the state after a change, with the next version.
@@ -213,6 +224,12 @@ impl AuthState {
     }
 
     pub(crate) fn content_of<'a>(&self, data: &'a [u8]) -> EntryContent<'a> {
+        if let [EXPIRY_TAG, expiry @ ..] = data
+            && let Ok(expiry) = codec::decode(expiry)
+        {
+            return EntryContent::Expiry(expiry);
+        }
+        let data = data.strip_prefix(&[TIMED_TAG]).unwrap_or(data);
         match split(data) {
             None if self.is_enabled => EntryContent::Void,
             None => EntryContent::Batch(data),
@@ -224,8 +241,21 @@ impl AuthState {
     }
 }
 
-/// Returns the encoded batch in an entry's data, without the tag and version. Returns any other data unchanged.
+fn encode_after(tags: &[u8], content: &impl Serialize) -> Result<Bytes, CodecError> {
+    let mut out = Vec::with_capacity(tags.len() + codec::encoded_bytes(content)?);
+    out.extend(tags);
+    codec::encode_into(content, &mut out)?;
+    Ok(out.into())
+}
+
+/// Returns whether the data comes from a node that [times](crate::sessions::expiry) its sessions.
+pub(crate) fn is_timed(data: &[u8]) -> bool {
+    matches!(data, [TIMED_TAG | EXPIRY_TAG, ..])
+}
+
+/// Returns the encoded batch in an entry's data, without the tags and version. Returns any other data unchanged.
 pub fn batch_in(data: &[u8]) -> &[u8] {
+    let data = data.strip_prefix(&[TIMED_TAG]).unwrap_or(data);
     if let Some((BATCH_TAG, _, batch)) = split(data) { batch } else { data }
 }
 

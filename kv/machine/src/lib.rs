@@ -76,7 +76,8 @@ pub use reader::list::{EncodedBytes, ListLimits, Listed, Listing};
 pub use restore::{RESTORED_REVISIONS_SKIPPED, strip_cluster_state};
 pub use salvage::{Salvaged, salvage, salvage_without_metadata};
 pub use sessions::accounts::ACCOUNT_REPLY_BYTES_MAX;
-pub use sessions::leases::{LEASE_KEY_BYTES_MAX, LEASE_KEYS_MAX, LEASES_MAX, LEASES_PER_USER_MAX, LeaseExpiry};
+pub use sessions::expiry::{EXPIRY_POLL_INTERVAL, Expiry};
+pub use sessions::leases::{LEASE_KEY_BYTES_MAX, LEASE_KEYS_MAX, LEASES_MAX, LEASES_PER_USER_MAX};
 pub use sessions::{
     SESSION_KEYS_MAX, SESSION_REPLIES_MAX, SESSION_REPLY_BYTES_MAX, SESSION_REPLY_BYTES_SHARE, SESSION_TTL_MS_DEFAULT,
     SESSION_TTL_MS_MAX, SESSION_TTL_MS_MIN, SESSIONS_MAX, SESSIONS_PER_CLIENT_MAX, SESSIONS_REPLY_BYTES_MAX,

@@ -17,7 +17,6 @@
 mod exactly_once;
 pub mod expiry_probe;
 mod keep_alive;
-mod lease_expirer;
 mod log_order;
 mod mvcc_commands;
 mod operation;
@@ -37,7 +36,6 @@ use consensus_api::{MonoTime, NodeId, ReadMode, Rejection, RequestId, SeededRand
 use exactly_once::DuplicateDetector;
 use keep_alive::KeepAlive;
 use kv_machine::{AUTH_CHANGED_REPLY, Item, KeyRange, Reply, SessionId};
-use lease_expirer::LeaseExpirer;
 use linearizability::Operation;
 use log_order::Attempts;
 use operation::ClientOp;
@@ -102,7 +100,6 @@ pub struct Clients {
     sessions: Vec<Session>,
     keep_alive: Option<KeepAlive>,
     service_client: Option<ServiceClient>,
-    lease_expirer: Option<LeaseExpirer>,
     watchers: Vec<Watcher>,
     /// The client that waits for each request.
     requests: BTreeMap<RequestId, usize>,
@@ -135,7 +132,6 @@ impl Clients {
         Clients {
             keep_alive: None,
             service_client: None,
-            lease_expirer: None,
             watchers,
             workload,
             nodes,
@@ -156,11 +152,9 @@ impl Clients {
         self.keep_alive = self.workload.sessions.as_ref().map(|_| KeepAlive::default());
     }
 
-    /// Adds a client that sends multi-version commands, uses etcd leases and changes the users. From now on, leaders
-    /// expire those leases.
+    /// Adds a client that sends multi-version commands, uses etcd leases and changes the users.
     pub fn add_service_client(&mut self) {
         self.service_client = Some(ServiceClient::new(self.random.next_u64()));
-        self.lease_expirer = Some(LeaseExpirer::default());
     }
 
     /// Makes all clients sleep until their sessions have expired: for one and a half times a session's lifetime.
@@ -176,14 +170,7 @@ impl Clients {
         let watchers = self.watchers.iter().map(|watcher| watcher.wakes_at);
         let keep_alive = self.keep_alive.iter().map(|client| client.wakes_at);
         let service_client = self.service_client.iter().map(|client| client.wakes_at);
-        let lease_expirer = self.lease_expirer.iter().map(|expirer| expirer.wakes_at);
-        clients
-            .chain(watchers)
-            .chain(keep_alive)
-            .chain(service_client)
-            .chain(lease_expirer)
-            .min()
-            .unwrap_or(MonoTime::NEVER)
+        clients.chain(watchers).chain(keep_alive).chain(service_client).min().unwrap_or(MonoTime::NEVER)
     }
 
     pub fn history(&self) -> &[Operation] {
@@ -199,7 +186,7 @@ impl Clients {
         }
     }
 
-    /// Stops all clients. Open operations stay unknown, and leaders continue to expire etcd leases.
+    /// Stops all clients. Open operations stay unknown.
     pub fn stop(&mut self) {
         self.operations_max = 0;
         self.requests.clear();
@@ -244,7 +231,6 @@ impl Clients {
             watcher.wake(world)?;
         }
         self.service_client.as_mut().map_or(Ok(()), |client| client.wake(world))?;
-        self.lease_expirer.as_mut().map_or(Ok(()), |expirer| expirer.wake(world))?;
         self.keep_alive.as_mut().map_or(Ok(()), |client| client.wake(world))
     }
 

@@ -76,7 +76,7 @@ exemptions! {
         "Each era is a consensus instance of its own, and its snapshots do not tell what an earlier era has decided.";
     ExpiryAfterElection:
         "A lease or a session may last three times its time to live if the leader changes meanwhile.",
-        "The clocks of two nodes are not comparable, so a new leader must begin to count again.";
+        "No client can renew without a leader, so an outage does not count against a time to live.";
 }
 
 /// How often each exemption was used.

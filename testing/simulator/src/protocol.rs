@@ -276,6 +276,7 @@ impl<P: DescribedProtocol> SimulatedEngine for ProtocolEngine<P> {
             EngineMessage::Protocol(message) => P::describe(message),
             EngineMessage::Forwarded(forwarded) => describe_forwarded(forwarded),
             EngineMessage::Probe(Probe::Request { .. }) => "Probe".to_owned(),
+            EngineMessage::Probe(Probe::Clock(_)) => "Clock".to_owned(),
             EngineMessage::Probe(Probe::Measure(_)) => "Measure".to_owned(),
             EngineMessage::Probe(Probe::Measurement(_)) => "Measurement".to_owned(),
             EngineMessage::Probe(Probe::Report(report)) => format!("ProbeReport {}", report.ballot),

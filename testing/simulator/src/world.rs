@@ -19,6 +19,7 @@ mod cpu;
 mod effects;
 mod event_queue;
 mod expiry;
+mod expiry_task;
 mod fast_path;
 mod fault_injector;
 mod faults;
@@ -495,7 +496,9 @@ impl World {
     /// Runs the earliest event or timer up to this time. Returns false if there is none.
     fn run_next(&mut self, until: MonoTime, scope: Scope) -> Result<bool, Violation> {
         let task = self.queue.first(scope);
-        let due = |node: &SimulatedNode| node.wakes_at().into_iter().chain(node.next_transfer()).min();
+        let due = |node: &SimulatedNode| {
+            node.wakes_at().into_iter().chain(node.next_transfer()).chain(node.next_poll()).min()
+        };
         let timer = self.nodes.values().filter_map(|node| Some((due(node)?.max(self.now), node.id))).min();
         match (task, timer) {
             (Some(key), timer) if key.0 <= until && timer.is_none_or(|(due, _)| key.0 <= due) => {
@@ -555,6 +558,9 @@ impl World {
         if next_transfer.is_some_and(|due| due <= self.now) {
             self.count_event(node)?;
             return self.run_transfers(node);
+        }
+        if self.nodes.get(&node).and_then(SimulatedNode::next_poll).is_some_and(|due| due <= self.now) {
+            return self.poll_expiry(node);
         }
         self.tick(node)
     }

@@ -7,15 +7,12 @@
 //! A command that was sent more than once cannot be rejected to its client, so it may exceed its node's places, and
 //! there are further bytes that no new command can take from it.
 //!
-//! No entry gets a later log time than the arrival of the oldest waiting command. Otherwise the entries ahead of a
-//! renewal would advance the log time, and its session would expire although the leader has received it in time.
-//!
 //! A new leader may get thousands of these commands at once. If it appended them in one step, it could miss its heartbeats
 //! and be replaced, and so could each successor. So it appends one slice for each completed write.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use consensus_api::{Entry, Limits, LogTime, NodeId, Payload, Protocol, Rejection, RequestId};
+use consensus_api::{Entry, Limits, NodeId, Payload, Protocol, Rejection, RequestId};
 
 use super::ProtocolEngine;
 use super::kept_commands::State;
@@ -25,9 +22,7 @@ const SLICE_COMMANDS: usize = 256;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct DeferredCommands {
-    // The commands with the log times of their arrival, which never decrease.
-    queue: VecDeque<(Proposal, LogTime)>,
-    last_arrival: LogTime,
+    queue: VecDeque<Proposal>,
     // The number of queued commands of each node that has any.
     counts: BTreeMap<NodeId, usize>,
     bytes: usize,
@@ -42,18 +37,13 @@ impl DeferredCommands {
         self.queue.is_empty()
     }
 
-    /// Returns the timestamp of the next entry, given the current log time.
-    pub(super) fn next_stamp(&self, now: LogTime) -> LogTime {
-        self.queue.front().map_or(now.max(self.last_arrival), |(_, arrival)| *arrival)
-    }
-
     pub(super) fn begin_slice(&mut self) {
         self.in_slice = 0;
     }
 
     /// Holds a command, unless its node has used its places, or the held commands would already fill the leader's
     /// uncommitted bytes, or twice those for a repeated command. A node's first command always fits.
-    fn push(&mut self, proposal: Proposal, arrival: LogTime, limits: &Limits) -> Result<(), Rejection> {
+    fn push(&mut self, proposal: Proposal, limits: &Limits) -> Result<(), Rejection> {
         let count = self.counts.entry(proposal.id.origin).or_default();
         let has_place = if proposal.is_repeated {
             self.bytes / 2 < limits.uncommitted_bytes_max
@@ -65,17 +55,16 @@ impl DeferredCommands {
         }
         *count += 1;
         self.bytes += size_bytes(&proposal);
-        self.last_arrival = self.last_arrival.max(arrival);
-        self.queue.push_back((proposal, self.last_arrival));
+        self.queue.push_back(proposal);
         Ok(())
     }
 
     /// Drops the commands whose ids are in this ascending list.
     pub(super) fn abandon(&mut self, ids: &[RequestId]) {
-        for (proposal, arrival) in std::mem::take(&mut self.queue) {
+        for proposal in std::mem::take(&mut self.queue) {
             match ids.binary_search(&proposal.id) {
                 Ok(_) => self.release(&proposal),
-                Err(_) => self.queue.push_back((proposal, arrival)),
+                Err(_) => self.queue.push_back(proposal),
             }
         }
     }
@@ -104,7 +93,7 @@ impl<P: Protocol> ProtocolEngine<P> {
 
     /// At the leader, queues a command behind the other deferred commands.
     pub(super) fn defer(&mut self, proposal: Proposal) -> Result<(), Rejection> {
-        self.deferred.push(proposal, self.ticker.stamp(self.now), &self.config.limits)
+        self.deferred.push(proposal, &self.config.limits)
     }
 
     /// At the leader, appends the commands that cannot be rejected any more: those that this node has kept from earlier
@@ -119,7 +108,7 @@ impl<P: Protocol> ProtocolEngine<P> {
             if let Some(Proposal { id, data, serial, .. }) = self.kept.next_unsent() {
                 self.append(Payload::Hedged { id, data, serial })?;
                 self.kept.mark_sent(State::Appended);
-            } else if let Some((proposal, _)) = self.deferred.queue.front().cloned() {
+            } else if let Some(proposal) = self.deferred.queue.front().cloned() {
                 self.append(Payload::Hedged { id: proposal.id, data: proposal.data.clone(), serial: proposal.serial })?;
                 self.deferred.queue.pop_front();
                 self.deferred.release(&proposal);

@@ -93,8 +93,8 @@ impl<P: Protocol> ProtocolEngine<P> {
     }
 
     pub(super) fn append_hedged(&mut self, id: RequestId, data: Data) -> Result<(), Rejection> {
-        self.protocol.append(Payload::Command { id, data }, self.ticker.stamp(self.now))?;
-        self.ticker.restart(self.now);
+        self.protocol.append(Payload::Command { id, data }, self.clock.stamp(self.now))?;
+        self.clock.on_append(self.now);
         self.hedged.pending.insert(id, self.leadership.ballot.era());
         Ok(())
     }

@@ -16,12 +16,13 @@ mod hedged;
 mod kept_commands;
 mod leadership;
 mod local_reads;
+mod log_time;
 mod reads;
 mod requests;
 
 use consensus_api::{
     AppliedMembership, Ballot, Diagnostics, DuplicateFilter, Effects, Engine, EngineConfig, EngineError, EngineOption,
-    EngineSet, EngineStatus, Era, Input, Leadership, LogId, LogIndex, LogTime, MonoTime, Outgoing, Payload, Protocol,
+    EngineSet, EngineStatus, Era, Input, Leadership, LogId, LogIndex, LogTime, MonoTime, Outgoing, Protocol,
     ProtocolInput, ProtocolOutput, ReadMode, Recovered, Rejection, RoleChange, Rollback,
 };
 use serde::{Deserialize, Serialize};
@@ -40,7 +41,7 @@ use crate::direct_acks::Acknowledgement;
 use crate::election_guard::timing_with;
 use crate::forwarding::{AdminRequest, ForwardQueue, Forwarded, RequestDedup};
 use crate::local_reads::{LocalReadsMessage, Settings};
-use crate::log_ticker::{LogTicker, OwnStamps};
+use crate::log_clock::LogClock;
 use crate::probe::{Probe, Reports};
 
 /// The options that every protocol has.
@@ -104,7 +105,7 @@ pub struct ProtocolEngine<P: Protocol> {
     quorum_probe: Option<QuorumProbe>,
     suspicion: Option<Suspicion>,
     disk: DiskActivity,
-    ticker: LogTicker,
+    clock: LogClock,
     apply_queue: ApplyQueue,
     // The last trimmed index.
     compacted: LogIndex,
@@ -126,8 +127,8 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
         if !Self::ENGINES.can_switch() && (recovered.membership.era > Era::FIRST || !log.stop_signs.is_empty()) {
             return Err(EngineError::Switched);
         }
-        let mut ticker = LogTicker::new(recovered.log_time, now);
-        log.tail.iter().for_each(|entry| ticker.observe_entry(entry, now));
+        let mut clock = LogClock::new(recovered.log_time, &config.timing, now);
+        log.tail.iter().for_each(|entry| clock.observe_entry(entry, now));
         let apply_queue = ApplyQueue::recovered(applied, log.ballots.last().unwrap_or_default(), &log.tail);
         let hedged = HedgedCommands::after(recovered.duplicates.clone());
         let protocol = P::recover(config.clone(), recovered, now)?;
@@ -161,7 +162,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
             quorum_probe: None,
             suspicion: None,
             disk: DiskActivity::default(),
-            ticker,
+            clock,
             apply_queue,
             compacted,
             has_output: true,
@@ -205,7 +206,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
             Input::Propose { id, data } => self.on_propose(id, data),
             Input::Abandon { ids, fence } => self.on_abandon(&ids, fence),
             Input::Read { id, mode } => self.on_read(id, mode),
-            Input::SetTickInterval { every } => self.ticker.set_interval(every),
+            Input::SetTickInterval { every } => self.clock.set_tick_interval(every),
             Input::ChangeMembership { id, target } => {
                 self.on_admin_request(id, AdminRequest::ChangeMembership(target));
             }
@@ -245,7 +246,10 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
         log_read.extend(self.apply_queue.emit(&self.config.limits, &mut self.effects.committed));
         self.report_position();
         self.serve_local_reads();
-        self.effects.committed.iter().for_each(|record| self.ticker.observe(record.first().log_time, self.now));
+        self.effects
+            .committed
+            .iter()
+            .for_each(|record| self.clock.observe_committed(record.first().log_time, self.now));
         self.filter_committed();
         self.reject_commands_of_earlier_eras();
         Effects {
@@ -311,7 +315,7 @@ impl<P: Protocol> ProtocolEngine<P> {
             return;
         }
         self.compact_through(base.index);
-        self.ticker.observe_snapshot(log_time, self.now);
+        self.clock.observe_snapshot(log_time, self.now);
         self.apply_queue.restart_after(base.index);
         self.local_reads.iter_mut().for_each(|local| local.hold.release_through(base.index));
         // These entries precede the snapshot.
@@ -364,7 +368,7 @@ impl<P: Protocol> ProtocolEngine<P> {
             self.apply_queue.written(write);
             self.acknowledge_write(write);
             self.disk.record_write(write.id, self.now);
-            self.ticker.observe_write(write, self.now);
+            self.clock.observe_write(write, self.now);
         }
         self.report_role();
         output
@@ -399,14 +403,14 @@ impl<P: Protocol> ProtocolEngine<P> {
             self.protocol.step(self.now, ProtocolInput::DiskStalled { is_stalled });
         }
         if self.appends_at_any_node {
-            self.protocol.step(self.now, ProtocolInput::Clock { log_time: self.ticker.stamp(self.now) });
+            self.protocol.step(self.now, ProtocolInput::Clock { log_time: self.clock.stamp(self.now) });
         }
         self.protocol.step(self.now, input);
         self.follow_leadership();
         self.check_quorum_probe();
         self.check_suspicion();
         self.check_leadership();
-        self.check_tick();
+        self.advance_log_time();
     }
 
     /// Gives the protocol the current time before a request is handled, so that a leader that was paused steps down
@@ -453,9 +457,6 @@ impl<P: Protocol> ProtocolEngine<P> {
             let seen = std::mem::replace(&mut self.seen, (ballot, RequestDedup::default()));
             self.seen_before_switch = Some(seen).filter(|(led_in, _)| led_in.era() < ballot.era());
         }
-        if self.is_leader() {
-            self.ticker.start_accepting(self.now);
-        }
     }
 
     /// Adopts the properties of the current era's engine.
@@ -465,16 +466,12 @@ impl<P: Protocol> ProtocolEngine<P> {
         self.apply_queue.set_ignores_noops(engine.has_implicit_noops);
     }
 
-    /// Directs the kept commands to the current leader, and tells the ticker which timestamps come from this node.
+    /// Directs the kept commands to the current leader, and runs the clock if that is this node.
     fn follow_leader(&mut self) {
         if let Some(leader) = self.leadership.leader {
             self.kept.follow(Ballot::new(self.leadership.ballot.round, leader));
         }
-        self.ticker.set_own_stamps(match (self.is_leader(), self.appends_at_any_node) {
-            (true, _) => OwnStamps::All,
-            (false, true) => OwnStamps::OfCommands(self.config.node),
-            (false, false) => OwnStamps::None,
-        });
+        self.run_clock();
     }
 
     fn report_role(&mut self) {
@@ -483,19 +480,6 @@ impl<P: Protocol> ProtocolEngine<P> {
         if self.reported != change {
             self.reported = change;
             self.effects.role = Some(change);
-        }
-    }
-
-    /// Returns when an idle leader appends a tick. No tick is due while entries are uncommitted: they advance the log
-    /// time themselves, and a leader without a quorum must not fill its log.
-    fn tick_deadline(&self) -> MonoTime {
-        let is_idle = self.is_leader() && !self.transfers.is_pending() && !self.apply_queue.has_uncommitted();
-        if is_idle { self.ticker.deadline() } else { MonoTime::NEVER }
-    }
-
-    fn check_tick(&mut self) {
-        if self.now >= self.tick_deadline() && self.append(Payload::Tick).is_err() {
-            self.ticker.restart(self.now);
         }
     }
 }

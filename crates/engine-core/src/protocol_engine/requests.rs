@@ -154,11 +154,11 @@ impl<P: Protocol> ProtocolEngine<P> {
         Ok(())
     }
 
-    /// Appends an entry with the current log time, or with that of the oldest [deferred](super::deferred) command.
+    /// Appends an entry with the current log time.
     pub(super) fn append(&mut self, payload: Payload) -> Result<(), Rejection> {
         self.check_not_transferring()?;
-        self.protocol.append(payload, self.deferred.next_stamp(self.ticker.stamp(self.now)))?;
-        self.ticker.restart(self.now);
+        self.protocol.append(payload, self.clock.stamp(self.now))?;
+        self.clock.on_append(self.now);
         Ok(())
     }
 

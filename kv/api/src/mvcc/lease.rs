@@ -51,7 +51,7 @@ pub enum LeaseCommand {
         /// The lease to revoke.
         lease: LeaseId,
     },
-    /// Revokes the leases that have expired. The leader proposes this command. If the previous `Expire` had a different
+    /// Revokes the leases that have expired. Only logs of version 0.2 have this command. If the previous `Expire` had a different
     /// ballot, all leases first get their full time to live again, but a lease lasts at most twice its time to live
     /// after its last renewal.
     Expire {
@@ -70,8 +70,6 @@ pub struct LeaseInfo {
     pub granted_s: u64,
     /// The time until the lease expires, in milliseconds.
     pub remaining_ms: u64,
-    /// The time until the lease expires if the leader changes now, in milliseconds.
-    pub restarted_ms: u64,
     /// The lease's keys in order. The list is empty unless the keys were requested.
     pub keys: Vec<Data>,
 }

@@ -7,12 +7,12 @@
 use kv_api::mvcc::{self, LeaseCommand};
 use kv_api::{Batch, Command};
 
-/// Returns whether all requests expire leases, renew a lease or a session, or open a session, which a node needs to renew leases.
+/// Returns whether all requests renew a lease or a session, or open a session, which a node needs to renew leases.
 pub(super) fn is_urgent(batch: &Batch) -> bool {
     batch.requests.iter().all(|request| match &request.command {
         Command::Mvcc(command) => matches!(
             **command,
-            mvcc::Command::Lease(LeaseCommand::Renew { .. } | LeaseCommand::Expire { .. })
+            mvcc::Command::Lease(LeaseCommand::Renew { .. })
                 | mvcc::Command::UserLease { command: LeaseCommand::Renew { .. }, .. }
         ),
         command => matches!(command, Command::OpenSession { .. } | Command::KeepAlive { .. }),

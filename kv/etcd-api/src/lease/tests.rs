@@ -56,10 +56,7 @@ async fn each_call_reports_a_lease_and_its_end() {
     };
     let revoke = || service.lease_revoke(node.request(LeaseRevokeRequest { id: 7 }));
     let lease = Some(grant(&node.client, 7, 10).await.unwrap().0);
-    // The time to live starts to run only after the leader's first `Expire` command.
     assert_eq!(time_to_live(false).await, (10, 10, 0));
-    let leader = node.store.service.status().replica().engine.ballot;
-    node.apply(Command::Lease(LeaseCommand::Expire { leader, due_before: Default::default() })).unwrap();
     node.log.log_time_ms.store(2_500, Ordering::Relaxed);
     node.apply(Command::Op(Op::Put(Put { key: "k".into(), value: Some("".into()), lease, ..Put::default() }))).unwrap();
     assert_eq!(time_to_live(true).await, (7, 10, 1));

@@ -21,6 +21,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use consensus_api::session::AgeBound;
 use consensus_api::{
     AppliedMembership, AppliedState, Ballot, DigestTask, DuplicateFilter, EntryAction, LogId, LogIndex, Membership,
     Payload, Record, SharedEntry, StateMachine, StoreError, TableRead, TableWriter, Tables, WriteTask,
@@ -30,7 +31,7 @@ use parking_lot::Mutex;
 use self::write::WriterThread;
 use super::executor::Executor;
 use super::fast_path;
-use crate::auth::{AUTH_CHANGED_REPLY, AuthState, EntryContent};
+use crate::auth::{AUTH_CHANGED_REPLY, AuthState, EntryContent, is_timed};
 use crate::error::KvError;
 use crate::reader::KvReader;
 use crate::restore::restored_revision;
@@ -307,6 +308,9 @@ impl StateMachine for KvMachine {
                 store.write().set_membership(self.applied.membership.clone());
             }
             let mut sessions = sessions.lock();
+            if matches!(action, EntryAction::Execute(data) if is_timed(data)) {
+                sessions.record_bound(AgeBound::default());
+            }
             let mut executor = Executor::new(&store, &mut sessions, self.recent_bytes_max.min(QUEUED_BYTES_MAX));
             executor.begin_entry(entry.index, self.applied.log_time);
             let mut import = None;
@@ -323,6 +327,10 @@ impl StateMachine for KvMachine {
                         executor.forget_reads_of(&auth.readers_restricted_in(&next));
                         auth = Arc::new(next);
                         self.set_auth(auth.clone());
+                        Bytes::new()
+                    }
+                    EntryContent::Expiry(expiry) => {
+                        executor.expire(expiry);
                         Bytes::new()
                     }
                     EntryContent::Import(request) => {

@@ -1,13 +1,14 @@
-//! Reads of leases. They wait while an entry is applied.
+//! Reads of leases, and the poll for expired sessions and leases. They wait while an entry is applied.
 
-use consensus_api::LogTime;
+use consensus_api::{LogTime, MonoTime};
 use kv_api::mvcc::{LeaseId, LeaseInfo};
 
 use super::KvReader;
-use crate::sessions::leases::{LeaseExpiry, Leases};
+use crate::sessions::expiry::Expiry;
+use crate::sessions::leases::Leases;
 
 impl KvReader {
-    /// Returns the lease, if it exists. Its remaining time is as of the last applied entry.
+    /// Returns the lease, if it exists. Its remaining time is as of the last applied entry or poll.
     pub fn lease(&self, id: LeaseId, with_keys: bool) -> Option<LeaseInfo> {
         self.read_leases(|leases, now| leases.info(id, with_keys, now))
     }
@@ -24,18 +25,24 @@ impl KvReader {
         leases.into_iter().map(|(_, id)| id).collect()
     }
 
-    /// Returns what the leader needs to decide whether to expire leases, or `None` if there are no leases.
-    pub fn lease_expiry(&self) -> Option<LeaseExpiry> {
-        self.read_leases(Leases::expiry)
+    /// Advances this node's timers of the sessions and leases. If the node `may_propose`, returns the entry that is due.
+    ///
+    /// Every node must call this once per [`EXPIRY_POLL_INTERVAL`](crate::EXPIRY_POLL_INTERVAL), since any node may become the
+    /// leader. `clock` reads a monotonic clock.
+    pub fn poll_expiry(&self, clock: impl FnOnce() -> MonoTime, may_propose: bool) -> Option<Expiry> {
+        let mut sessions = self.sessions.lock();
+        // Under the lock, no renewal is applied after the reading.
+        sessions.advance_timers(clock());
+        may_propose.then(|| sessions.due_expiry()).flatten()
     }
 
-    /// Returns false only if there are no leases. Never waits.
-    pub fn may_have_leases(&self) -> bool {
-        self.sessions.try_lock().is_none_or(|sessions| sessions.leases.first().is_some())
+    /// Returns false only if [`KvReader::poll_expiry`] has nothing to do. Never waits.
+    pub fn may_need_poll(&self) -> bool {
+        self.sessions.try_lock().is_none_or(|sessions| sessions.needs_poll())
     }
 
     fn read_leases<R>(&self, read: impl FnOnce(&Leases, LogTime) -> R) -> R {
-        let now = self.store.read().log_time;
-        read(&self.sessions.lock().leases, now)
+        let sessions = self.sessions.lock();
+        read(&sessions.leases, sessions.timers.now())
     }
 }

@@ -186,7 +186,7 @@ impl KvReader {
 
     /// Returns up to `limit` open sessions that follow `after`, in the order in which they were opened.
     pub fn open_sessions(&self, after: Option<SessionId>, limit: usize) -> SessionPage {
-        let now = self.store.read().log_time;
-        self.sessions.lock().page(after, limit, now)
+        let sessions = self.sessions.lock();
+        sessions.page(after, limit, sessions.timers.now())
     }
 }

@@ -1,27 +1,22 @@
 //! The leases of etcd's API: replicated state that owns keys, like sessions.
 //!
+//! A lease [expires](super::expiry) like a session. Only entries of version 0.2 have the command
+//! [`Expire`](kv_api::mvcc::LeaseCommand::Expire), whose first use by a leader moves the deadlines:
+//!
 //! ```text
-//!   start    = max(last renewal, first Expire of the current leader), but at most last renewal + time to live
+//!   start    = max(last renewal, first Expire of the leader), but at most last renewal + time to live
 //!   deadline = start + time to live
 //! ```
-//!
-//! Unlike a session, a lease does not expire when the log time passes its deadline, but at the leader's next
-//! [`Expire`](kv_api::mvcc::LeaseCommand::Expire). A lease must get its full time to live after a change of leader,
-//! which the entries do not show: Paxos replicas may hold the same entry under different ballots. The start is
-//! limited, or no lease would expire while the leader keeps changing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
-use std::time::Duration;
 
 use bytes::Bytes;
+use consensus_api::session::{Deadlines, deadline};
 use consensus_api::{Ballot, Data, LogTime};
 use kv_api::mvcc::{LEASE_TTL_S_MAX, LEASE_TTL_S_MIN, LeaseId, LeaseInfo, Rejection};
 use kv_api::{ImportedLease, KeySet};
 use serde::{Deserialize, Serialize};
-
-use super::expiry::tick_interval;
-use consensus_api::session::{Deadlines, deadline};
 
 /// The maximum number of leases. Like the other limits, it is a constant because it affects the result of commands.
 pub const LEASES_MAX: usize = 1 << 18;
@@ -32,14 +27,12 @@ pub const LEASES_PER_USER_MAX: usize = LEASES_MAX / 4;
 pub const LEASE_KEYS_MAX: usize = 1 << 17;
 /// Like [`LEASE_KEYS_MAX`], but limits the total size in bytes of a lease's keys, without their values.
 pub const LEASE_KEY_BYTES_MAX: usize = 64 << 20;
-/// The maximum tick interval; a lease may expire one tick late. etcd checks for expired leases at the same interval.
-const TICK_INTERVAL_MAX: Duration = Duration::from_millis(500);
 
 /// The stored state of a lease.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct LeaseRecord {
     ttl_s: u64,
-    renewed_at: LogTime,
+    pub(super) renewed_at: LogTime,
     /// The id of the user who has granted the lease, if the grant named a user.
     pub(crate) user: Option<u32>,
     /// The part of the time to live that had elapsed before the lease was imported. A renewal resets it. An earlier
@@ -53,37 +46,21 @@ impl LeaseRecord {
         self.ttl_s == 0
     }
 
-    fn ttl_ms(self) -> u64 {
+    pub(super) fn ttl_ms(self) -> u64 {
         self.ttl_s.saturating_sub(self.elapsed_s) * 1000
     }
 
     /// Returns when the lease's time to live began.
     fn start(self, leader: LeaderRecord) -> LogTime {
-        self.renewed_at.max(leader.since).min(self.latest_start())
-    }
-
-    /// Returns the time beyond which no change of leader moves the start.
-    fn latest_start(self) -> LogTime {
-        deadline(self.renewed_at, self.ttl_ms())
+        self.renewed_at.max(leader.since).min(deadline(self.renewed_at, self.ttl_ms()))
     }
 }
 
-/// The leader that expires leases. One record covers all leases, so a new leader need not rewrite each lease.
+/// The leader of the last `Expire` command.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct LeaderRecord {
     pub(crate) ballot: Ballot,
     pub(crate) since: LogTime,
-}
-
-/// Tells a leader whether to propose [`Expire`](kv_api::mvcc::LeaseCommand::Expire).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LeaseExpiry {
-    /// The ballot in the last `Expire` command.
-    pub leader: Ballot,
-    /// The applied log time.
-    pub now: LogTime,
-    /// Whether the deadline of any lease is before `now`.
-    pub is_due: bool,
 }
 
 #[derive(Debug)]
@@ -284,10 +261,9 @@ impl Leases {
     pub(crate) fn info(&self, id: LeaseId, with_keys: bool, now: LogTime) -> Option<LeaseInfo> {
         let Lease { record, keys, .. } = self.granted.get(&id)?;
         let ttl_ms = record.ttl_ms();
-        let remaining = |start: LogTime| deadline(start, ttl_ms).millis.saturating_sub(now.millis).min(ttl_ms);
-        let (remaining_ms, restarted_ms) = (remaining(record.start(self.leader)), remaining(record.latest_start()));
+        let remaining_ms = deadline(record.start(self.leader), ttl_ms).millis.saturating_sub(now.millis).min(ttl_ms);
         let keys = if with_keys { keys.iter().cloned().map(Data).collect() } else { Vec::new() };
-        Some(LeaseInfo { granted_s: record.ttl_s, remaining_ms, restarted_ms, keys })
+        Some(LeaseInfo { granted_s: record.ttl_s, remaining_ms, keys })
     }
 
     /// Returns the lease with the earliest deadline, if that deadline is before `now`.
@@ -295,12 +271,18 @@ impl Leases {
         self.deadlines.first_before(now).map(UnsignedId::lease)
     }
 
-    pub(crate) fn expiry(&self, now: LogTime) -> Option<LeaseExpiry> {
-        self.first().map(|_| LeaseExpiry { leader: self.leader.ballot, now, is_due: self.first_due(now).is_some() })
+    /// Returns the leases whose deadlines are before `now`, with the earliest deadline first.
+    pub(crate) fn all_due(&self, now: LogTime) -> impl Iterator<Item = LeaseId> {
+        self.deadlines.all_before(now).map(|id| id.lease())
     }
 
-    pub(crate) fn tick_interval(&self) -> Option<Duration> {
-        self.deadlines.shortest_ttl_ms().map(tick_interval).map(|interval| interval.min(TICK_INTERVAL_MAX))
+    /// Returns a time at or before the last renewal of every lease. `Expire` may have moved a start by one time to live.
+    pub(crate) fn renewed_since(&self) -> Option<LogTime> {
+        self.deadlines.renewed_since().map(|since| if since <= self.leader.since { LogTime::default() } else { since })
+    }
+
+    pub(crate) fn shortest_ttl_ms(&self) -> Option<u64> {
+        self.deadlines.shortest_ttl_ms()
     }
 }
 

@@ -19,7 +19,7 @@
 //!   share.
 
 pub(crate) mod accounts;
-mod expiry;
+pub(crate) mod expiry;
 pub(crate) mod leases;
 pub(crate) mod session_store;
 mod stored_reply;
@@ -27,16 +27,15 @@ mod stored_reply;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::Bound;
-use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::LogTime;
-use consensus_api::session::{Deadlines, ReplyWindow, RequestState, deadline};
+use consensus_api::session::{AgeBound, Deadlines, ReplyWindow, RequestState, deadline};
 use kv_api::{Command, Reply, SessionId, SessionInfo, SessionLimit, SessionPage, SessionTag};
 use serde::{Deserialize, Serialize};
 
 use self::accounts::{Account, Accounts};
-use self::expiry::tick_interval;
+use self::expiry::LocalTimers;
 use self::leases::Leases;
 use self::stored_reply::StoredReply;
 use crate::state::owner::Owner;
@@ -103,6 +102,7 @@ pub(crate) struct Session {
 pub(crate) struct ModifiedRecords {
     pub(crate) heads: BTreeSet<SessionId>,
     pub(crate) pages: BTreeSet<(SessionId, u64)>,
+    pub(crate) has_age_bound: bool,
 }
 
 pub(crate) enum RequestDedup {
@@ -120,6 +120,9 @@ pub(crate) struct Sessions {
     pub(crate) modified: ModifiedRecords,
     /// The leases, which also own keys. A session request can never address a lease.
     pub(crate) leases: Leases,
+    /// The latest ages of the renewals that the log has recorded. It is `None` while the log has only entries of version 0.2.
+    pub(crate) age_bound: Option<AgeBound>,
+    pub(crate) timers: LocalTimers,
     /// During a salvage without the stored sessions: the owners that the log has named so far.
     pub(crate) named: Option<BTreeSet<SessionId>>,
 }
@@ -161,11 +164,6 @@ impl Sessions {
         session.replies.insert(number, StoredReply::of(&reply))
     }
 
-    /// Returns how often the log needs a tick for sessions and leases to expire on time.
-    pub(crate) fn tick_interval(&self) -> Option<Duration> {
-        self.deadlines.shortest_ttl_ms().map(tick_interval).into_iter().chain(self.leases.tick_interval()).min()
-    }
-
     /// Opens a session, unless there are too many.
     pub(crate) fn open(&mut self, id: SessionId, client: IpAddr, ttl_ms: u64, now: LogTime) -> Reply {
         if let Some(limit) = self.accounts.session_limit(Account::of(id, client), self.open.len()) {
@@ -175,6 +173,7 @@ impl Sessions {
         // Request numbers start at 1.
         self.insert(id, Head { client, ttl_ms, acked_below: 1, last_active: now });
         self.modified.heads.insert(id);
+        self.timers.renewals.on_renewal(now);
         Reply::SessionOpened { session: id, ttl_ms }
     }
 
@@ -202,9 +201,11 @@ impl Sessions {
 
     /// Restarts the time to live, and changes it if `ttl_ms` is set. Returns false if the session is not open.
     fn renew(&mut self, id: SessionId, ttl_ms: Option<u64>, now: LogTime) -> bool {
-        let Some(session) = self.open.get_mut(&id).filter(|session| !is_expired(&session.head, now)) else {
-            return false;
-        };
+        let expired_before = self.expired_before(now);
+        let is_open =
+            |session: &&mut Session| deadline(session.head.last_active, session.head.ttl_ms) >= expired_before;
+        let Some(session) = self.open.get_mut(&id).filter(is_open) else { return false };
+        self.timers.renewals.on_renewal(now);
         let head = &mut session.head;
         let renewed = Head { ttl_ms: ttl_ms.unwrap_or(head.ttl_ms), last_active: now, ..*head };
         if *head != renewed {
@@ -325,9 +326,15 @@ impl Sessions {
         SessionPage { sessions: open.by_ref().take(limit).collect(), more: open.next().is_some() }
     }
 
-    /// Returns the open session that expired first, if any has expired at `now`.
+    /// Returns the first session that the next entry ends without an [`Expiry`](expiry::Expiry).
     pub(crate) fn first_expired(&self, now: LogTime) -> Option<SessionId> {
-        self.deadlines.first_before(after_zero(now))
+        self.deadlines.first_before(self.expired_before(now))
+    }
+
+    /// Returns the time before which a deadline needs no [`Expiry`](expiry::Expiry). That is always true of the deadline zero,
+    /// which only [`Sessions::expire_all_of`] sets. Such a session may still be open, because ending many takes several entries.
+    fn expired_before(&self, now: LogTime) -> LogTime {
+        LogTime { millis: if self.age_bound.is_some() { 1 } else { now.millis.max(1) } }
     }
 
     /// Makes all sessions of a user expire at once. Their heads record this, because ending them may take several
@@ -379,17 +386,6 @@ impl Sessions {
 
 fn clamped(ttl_ms: u64) -> u64 {
     ttl_ms.clamp(SESSION_TTL_MS_MIN, SESSION_TTL_MS_MAX)
-}
-
-/// Returns whether the session has expired. It may still be in the table, because ending many sessions takes several
-/// entries.
-fn is_expired(head: &Head, now: LogTime) -> bool {
-    deadline(head.last_active, head.ttl_ms) < after_zero(now)
-}
-
-/// Returns a time after the deadline zero, which only [`Sessions::expire_all_of`] sets. The log time may still be zero.
-fn after_zero(now: LogTime) -> LogTime {
-    LogTime { millis: now.millis.max(1) }
 }
 
 /// Returns the size that a reply is charged against the limits.

@@ -3,8 +3,9 @@
 //! ```text
 //!   1 ‖ session            →  head: client, time to live, acknowledged number, last activity
 //!   2 ‖ session ‖ page     →  the replies to 64 consecutive request numbers
-//!   3                      →  the leader that expires leases, and since when
+//!   3                      →  the leader of the last `Expire` command, and since when
 //!   4 ‖ lease as an owner  →  time to live, last renewal, user, time elapsed before an import
+//!   5                      →  the latest bound on the ages of the renewals
 //! ```
 //!
 //! Ids and pages are big endian, so that the records of a session are adjacent. A modified page is written as a whole,
@@ -18,6 +19,7 @@ use consensus_api::{TableBatch, TableRead, codec};
 use kv_api::{Reply, SessionId};
 use serde::de::DeserializeOwned;
 
+use super::expiry::LocalTimers;
 use super::leases::LeaseRecord;
 use super::{Head, ModifiedRecords, PAGE_NUMBERS, Session, Sessions};
 use crate::error::KvError;
@@ -30,6 +32,7 @@ const HEAD: u8 = 1;
 const PAGE: u8 = 2;
 const LEASE_LEADER: u8 = 3;
 const LEASE: u8 = 4;
+const AGE_BOUND: u8 = 5;
 
 /// The length of a record's kind and session id.
 const ID_END: usize = 17;
@@ -40,8 +43,8 @@ fn record_key(kind: u8, id: SessionId, rest: &[u8]) -> Bytes {
 
 /// Reads the sessions from the tables, and finds their keys in the state.
 pub(crate) fn load(tables: &(impl TableRead + ?Sized), state: &State) -> Result<Sessions, KvError> {
-    let mut sessions = Sessions::default();
-    for kind in [HEAD, PAGE, LEASE_LEADER, LEASE] {
+    let mut sessions = Sessions { timers: LocalTimers::after_load(state.log_time), ..Sessions::default() };
+    for kind in [HEAD, PAGE, LEASE_LEADER, LEASE, AGE_BOUND] {
         read::scan(tables, SESSIONS, &[kind], Some(&[kind + 1]), |key, value| {
             load_record(&mut sessions, kind, key, value).map(std::ops::ControlFlow::Continue)
         })?;
@@ -58,6 +61,10 @@ pub(crate) fn load(tables: &(impl TableRead + ?Sized), state: &State) -> Result<
 fn load_record(sessions: &mut Sessions, kind: u8, key: &[u8], value: &[u8]) -> Result<(), KvError> {
     if kind == LEASE_LEADER {
         sessions.leases.set_leader(decoded(key, value)?);
+        return Ok(());
+    }
+    if kind == AGE_BOUND {
+        sessions.age_bound = Some(decoded(key, value)?);
         return Ok(());
     }
     let id = id_in(key)?;
@@ -95,7 +102,10 @@ fn decoded<R: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<R, KvError> 
 
 /// Adds all records modified since the last call to the batch.
 pub(crate) fn write_modified(sessions: &mut Sessions, batch: &mut TableBatch) -> Result<(), KvError> {
-    let ModifiedRecords { heads, pages } = std::mem::take(&mut sessions.modified);
+    let ModifiedRecords { heads, pages, has_age_bound } = std::mem::take(&mut sessions.modified);
+    if let Some(bound) = sessions.age_bound.filter(|_| has_age_bound) {
+        batch.put(SESSIONS, vec![AGE_BOUND], codec::encode(&bound)?);
+    }
     for id in heads {
         let head: Option<&Head> = sessions.open.get(&id).map(|session| &session.head);
         batch.changes.push((SESSIONS, record_key(HEAD, id, &[]), head.map(codec::encode).transpose()?));

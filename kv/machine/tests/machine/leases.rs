@@ -59,10 +59,10 @@ fn two_leases() -> TestKv {
 fn a_grant_needs_an_unused_id_and_clamps_the_time_to_live() {
     let mut kv = TestKv::new();
     assert_eq!(run(&mut kv, grant(1, u64::MAX)), Ok(Outcome::Lease { ttl_s: LEASE_TTL_S_MAX }));
-    assert_eq!(kv.machine.tick_interval(), Some(Duration::from_millis(500)));
+    assert_eq!(kv.machine.tick_interval(), Some(Duration::from_secs(2)));
     assert_eq!(run(&mut kv, grant(1, 5)), Err(Rejection::LeaseExists));
     run(&mut kv, revoke(1)).unwrap();
-    assert_eq!((kv.machine.tick_interval(), kv.reader().lease_expiry(), kv.session_records()), (None, None, 0));
+    assert_eq!((kv.machine.tick_interval(), kv.session_records()), (None, 0));
     for command in [renew(1), revoke(1), attach(1, ["k"]), grant(0, 5)] {
         assert_eq!(run(&mut kv, command), Err(Rejection::LeaseNotFound));
     }
@@ -93,7 +93,7 @@ fn a_revoke_deletes_the_keys_in_order_at_one_revision() {
 fn a_lease_expires_only_at_an_expire_command_after_its_deadline() {
     let mut kv = two_leases();
     kv.tick(10_001);
-    assert!(kv.reader().lease_expiry().unwrap().is_due && kv.item("a").is_some());
+    assert!(kv.item("a").is_some());
     assert_eq!(run_at(&mut kv, 11_000, [renew(1), expire(5, u64::MAX)]), [-2, 1]);
     assert_eq!(run_at(&mut kv, 21_000, [expire(5, 21_000)]), [1]);
     assert!(run_at(&mut kv, 21_001, [expire(5, 21_001)]).is_empty());
@@ -149,7 +149,7 @@ fn a_lease_expires_after_twice_its_time_to_live_while_the_leader_keeps_changing(
         assert_eq!(run_at(&mut kv, 1000 * second, [expire(5 + second, 1000 * second)]), [-2, 1]);
     }
     let lease = kv.reader().lease(LeaseId(1), false).unwrap();
-    assert_eq!((lease.remaining_ms, lease.restarted_ms), (0, 0));
+    assert_eq!(lease.remaining_ms, 0);
     assert_eq!(run_at(&mut kv, 20_001, [expire(30, 20_001)]), [-2]);
     assert_eq!(run_at(&mut kv, 39_000, [renew(-2)]), [-2]);
     assert_eq!(run_at(&mut kv, 79_000, [expire(31, 79_000)]), [-2]);
@@ -169,7 +169,7 @@ fn lease_state_does_not_depend_on_when_the_tables_are_written() {
         run_at(&mut restarted, 1000 * second, [command.clone()]);
         run_at(&mut lazy, 1000 * second, [command]);
         restarted = restarted.restart();
-        let state = |kv: &TestKv| ([1, 2].map(|id| kv.reader().lease(LeaseId(id), true)), kv.reader().lease_expiry());
+        let state = |kv: &TestKv| [1, 2].map(|id| kv.reader().lease(LeaseId(id), true));
         assert_eq!(state(&restarted), state(&lazy), "{second}");
     }
     assert_eq!(restarted.digest(), lazy.digest());

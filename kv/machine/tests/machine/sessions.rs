@@ -234,12 +234,12 @@ fn ticks_are_needed_only_while_a_session_is_open() {
     let mut kv = TestKv::new();
     assert_eq!(kv.machine.tick_interval(), None);
     kv.open(1, 60_000);
-    assert_eq!(kv.machine.tick_interval(), Some(Duration::from_secs(1)));
+    assert_eq!(kv.machine.tick_interval(), Some(Duration::from_secs(2)));
     kv.open(2, 1_000);
     let mut kv = kv.restart();
     assert_eq!(kv.machine.tick_interval(), Some(Duration::from_millis(125)));
     kv.tick(kv.now() + 1_001);
-    assert_eq!(kv.machine.tick_interval(), Some(Duration::from_secs(1)));
+    assert_eq!(kv.machine.tick_interval(), Some(Duration::from_secs(2)));
     kv.run(Command::CloseSession { session: id(1) });
     assert_eq!(kv.machine.tick_interval(), None);
 }

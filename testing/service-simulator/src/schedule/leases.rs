@@ -1,6 +1,5 @@
 //! Checks that no lease ends early, and that an overload still ends a lease that is not renewed.
 
-use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
@@ -28,19 +27,15 @@ pub(super) async fn abandon(cluster: Rc<Cluster>, client: EtcdClient) -> Result<
     let mut request = LeaseGrantRequest { id: ABANDONED, ttl: SHORT_TTL.as_secs().cast_signed() };
     loop {
         request.id += 1;
-        let (sent_at, mut holders) = (Instant::now(), BTreeSet::new());
+        let (sent_at, mut granted_by) = (Instant::now(), None);
         // A grant that fails may still take effect.
         let _ = client.call(async |it| it.unary::<LeaseGrantResponse>(Method::LeaseGrant, &request).await).await;
         while sent_at.elapsed() < SHORT_TTL {
-            for id in cluster.ids() {
-                match cluster.kv(id).map(|kv| kv.lease(LeaseId(request.id), false).is_some()) {
-                    Some(true) => _ = holders.insert(id),
-                    Some(false) if holders.contains(&id) => {
-                        return Err(
-                            format!("expiry: a lease of {SHORT_TTL:?} ends after {:?}", sent_at.elapsed()).into()
-                        );
-                    }
-                    _ => _ = holders.remove(&id),
+            for (kv, status) in cluster.ids().into_iter().filter_map(|id| cluster.kv(id).zip(cluster.status(id))) {
+                if kv.lease(LeaseId(request.id), false).is_some() {
+                    granted_by.get_or_insert(status.engine.commit_index);
+                } else if granted_by.is_some_and(|index| status.applied_index >= index) {
+                    return Err(format!("expiry: a lease of {SHORT_TTL:?} ends after {:?}", sent_at.elapsed()).into());
                 }
             }
             sleep(LOOKUP_INTERVAL).await;

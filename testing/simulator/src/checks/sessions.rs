@@ -1,5 +1,5 @@
 //! Exactly-once execution: a request of a session is executed once, and every copy gets the first reply. A session
-//! expires by the log's time, and nothing is executed in it afterwards (Raft thesis §6.3). All nodes give the same
+//! ends only at an expiry that names it, and nothing is executed in it afterwards (Raft thesis §6.3). All nodes give the same
 //! replies, also when they apply an entry again after a crash.
 
 use std::collections::BTreeMap;
@@ -10,6 +10,7 @@ use consensus_api::{LogIndex, LogTime, NodeId, SharedEntry};
 use kv_machine::{Batch, Command, Replies, Reply, SessionId, SessionTag, batch_in};
 
 use super::{Violation, violated};
+use crate::protocol::entry_data::{Content, EntryData};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum SessionNews {
@@ -35,13 +36,6 @@ struct SessionState {
     acked_below: u64,
     /// The first reply to each request.
     first_replies: BTreeMap<u64, Reply>,
-}
-
-impl SessionState {
-    fn has_ended(&mut self, now: LogTime) -> bool {
-        self.has_ended |= self.last_active.millis.saturating_add(self.ttl_ms) < now.millis;
-        self.has_ended
-    }
 }
 
 #[derive(Debug, Default)]
@@ -77,6 +71,12 @@ impl Sessions {
         self.now = self.now.max(entry.log_time);
         let mut news = Vec::new();
         let Some(data) = entry.payload.command() else { return Ok(news) };
+        if let Some(EntryData { content: Content::Expiry(expiry), .. }) = EntryData::decode(data) {
+            for (_, state) in self.sessions.iter_mut().filter(|(id, _)| expiry.owners.contains(id)) {
+                let is_overdue = state.last_active.millis.saturating_add(state.ttl_ms) < self.now.millis;
+                state.has_ended |= is_overdue && state.last_active < expiry.bound.renewed_before;
+            }
+        }
         let (Ok(batch), Ok(replies)) = (Batch::decode(batch_in(data)), Replies::decode(reply)) else { return Ok(news) };
         for (request, reply) in batch.requests.iter().zip(&replies.replies) {
             let found = match (&request.session, &request.command) {
@@ -119,7 +119,7 @@ impl Sessions {
 
     fn kept_alive(&mut self, id: SessionId, acked_below: u64, reply: &Reply) -> Result<Option<SessionNews>, String> {
         let now = self.now;
-        let open = self.sessions.get_mut(&id).and_then(|state| (!state.has_ended(now)).then_some(state));
+        let open = self.sessions.get_mut(&id).filter(|state| !state.has_ended);
         match (open, reply) {
             (Some(state), Reply::KeptAlive { ttl_ms, .. }) => {
                 (state.ttl_ms, state.last_active) = (*ttl_ms, now);
@@ -148,7 +148,7 @@ impl Sessions {
                 }
             };
         };
-        if state.has_ended(now) {
+        if state.has_ended {
             return match reply {
                 Reply::SessionExpired => Ok(self.report_expired(session)),
                 reply => Err(format!(

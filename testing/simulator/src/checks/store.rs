@@ -158,7 +158,10 @@ impl Store {
 // The errors of these methods complete the sentence "node 1 at 7 …".
 impl Store {
     fn execute_entry(&mut self, data: EntryData, reply: &[u8]) -> Result<(), String> {
-        let (is_void, version) = (users::is_void(&self.users, data.users_version), self.users.version);
+        let (is_void, version) = (
+            !matches!(data.content, Content::Expiry(_)) && users::is_void(&self.users, data.users_version),
+            self.users.version,
+        );
         if is_void != (reply == AUTH_CHANGED_REPLY) {
             let verb = if is_void { "executes" } else { "skips" };
             return Err(format!("{verb} {data:?} while the users have version {version}"));
@@ -166,6 +169,11 @@ impl Store {
         match data.content {
             _ if is_void => self.news.extend(data.users_version.map(StoreNews::Outdated)),
             Content::Batch(batch) => self.execute_batch(batch, reply)?,
+            Content::Expiry(expiry) => {
+                for lease in self.leases.expire(&expiry, self.now) {
+                    self.news.push(StoreNews::LeaseExpired(lease, self.keys.delete_keys_of(lease)));
+                }
+            }
             Content::UserChange(change) => {
                 if let AuthChange::RemoveUser { name } = &change {
                     self.revoke_leases_of(name);
@@ -271,12 +279,7 @@ impl Store {
                 self.news.push(StoreNews::LeaseRevoked(lease, self.keys.delete_keys_of(lease)));
                 Ok(Outcome::Done)
             }
-            LeaseCommand::Expire { leader, due_before } => {
-                for lease in self.leases.expire(leader, due_before, self.now) {
-                    self.news.push(StoreNews::LeaseExpired(lease, self.keys.delete_keys_of(lease)));
-                }
-                Ok(Outcome::Done)
-            }
+            LeaseCommand::Expire { .. } => unreachable!("no node proposes this command"),
         }
     }
 }

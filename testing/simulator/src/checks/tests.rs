@@ -70,6 +70,14 @@ fn founders() -> Membership {
     Membership::of_voters([ONE, TWO, THREE].map(member))
 }
 
+fn expiry_of(owner: kv_machine::SessionId, renewed_before_ms: u64) -> Bytes {
+    let bound = consensus_api::session::AgeBound {
+        renewed_before: LogTime { millis: renewed_before_ms },
+        ..Default::default()
+    };
+    kv_machine::Expiry { owners: vec![owner], bound }.encode().unwrap()
+}
+
 fn checks(family: Family) -> Checks {
     Checks::new(Families::always(family), founders(), 64)
 }

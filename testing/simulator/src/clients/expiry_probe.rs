@@ -2,11 +2,11 @@
 //! clients keep writing.
 //!
 //! ```text
-//!   writes ──▶ grant ──▶ acknowledged ──── time to live ────▶ 0.6 s and two commits ──▶
+//!   writes ──▶ grant ──▶ acknowledged ──── time to live ────▶ 0.1 s and two commits ──▶
 //!                └──────── time to live ────────▶ it expires in this span
 //! ```
 //!
-//! The probe needs a cluster without faults. The log time may stand still during an outage.
+//! The probe needs a cluster without faults. An outage does not count against a time to live.
 
 use std::time::Duration;
 
@@ -15,7 +15,6 @@ use kv_machine::mvcc::{self, LeaseCommand, LeaseId};
 use kv_machine::{Command, Expect, KvReader};
 
 use super::ClientError;
-use super::lease_expirer::LeaseExpirer;
 use super::propose::propose;
 use crate::checks::Violation;
 use crate::exemptions::Exemption;
@@ -28,8 +27,8 @@ const WARM_UP: Duration = Duration::from_millis(300);
 /// No other client of the simulator uses this time to live.
 const TTL: Duration = Duration::from_secs(3);
 const LEASE: LeaseId = LeaseId(1 << 40);
-/// The bound that `docs/etcd.md` gives. It adds two commits: of the tick and of the expiry.
-const LATE_MAX: Duration = Duration::from_millis(600);
+/// The bound that `docs/etcd.md` gives. It adds two commits: of the grant at the leader, and of the expiry.
+const LATE_MAX: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug)]
 enum Kind {
@@ -70,7 +69,6 @@ pub struct ExpiryProbe {
     writers: Vec<(NodeId, Option<RequestId>)>,
     began_at: MonoTime,
     states: [(Kind, State); 2],
-    expirer: LeaseExpirer,
 }
 
 impl ExpiryProbe {
@@ -78,7 +76,7 @@ impl ExpiryProbe {
     pub fn new(holder: NodeId, writers: Vec<NodeId>, now: MonoTime) -> ExpiryProbe {
         let states = [Kind::Lease, Kind::Session].map(|kind| (kind, State::Unrequested));
         let writers = writers.into_iter().map(|writer| (writer, None)).collect();
-        ExpiryProbe { holder, writers, began_at: now, states, expirer: LeaseExpirer::default() }
+        ExpiryProbe { holder, writers, began_at: now, states }
     }
 
     /// Makes the next writes, and checks the lease and the session. Returns whether both have expired.
@@ -86,7 +84,6 @@ impl ExpiryProbe {
     /// # Errors
     /// The violation `expiry` if either expires early or late.
     pub fn step(&mut self, world: &mut World) -> Result<bool, ClientError> {
-        self.expirer.wake(world)?;
         for (writer, write) in &mut self.writers {
             if write.is_none_or(|id| world.acknowledged_at(id).is_some() || world.is_rejected(id)) {
                 let put = Command::Put { key: Data::from("probe"), value: Data::from("load"), expect: Expect::Any };

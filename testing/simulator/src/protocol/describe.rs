@@ -20,6 +20,7 @@ pub fn command(data: &[u8]) -> String {
             batch.requests.iter().map(|request| key(&request.command)).collect::<Vec<_>>().join("+")
         }
         Content::UserChange(_) => "users".into(),
+        Content::Expiry(expiry) => format!("expire:{}", expiry.owners.len()),
     };
     text + &users_version.map(|version| format!("/u{version}")).unwrap_or_default()
 }

@@ -50,6 +50,7 @@ impl Renewals {
             | (Command::KeepAlive { session, .. }, Reply::KeptAlive { ttl_ms, .. }) => {
                 self.renew(*session, sent_at, Duration::from_millis(*ttl_ms));
             }
+            (_, Reply::SessionExpired) => return,
             (Command::CloseSession { session }, _) => _ = self.latest.remove(session),
             (Command::Mvcc(command), Reply::Mvcc(reply)) => {
                 if let (mvcc::Command::Lease(command) | mvcc::Command::UserLease { command, .. }, Ok(reply)) =

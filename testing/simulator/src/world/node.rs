@@ -89,6 +89,10 @@ pub(crate) struct Process {
     pub(crate) jobs: VecDeque<Job>,
     /// The tick interval that the engine was last given.
     pub(crate) tick_interval: Option<Duration>,
+    /// When the timers of the sessions and leases advance next.
+    pub(crate) polls_at: MonoTime,
+    /// The expiry that waits for its response, and when the node gives up on it.
+    pub(crate) expiry: Option<(RequestId, MonoTime)>,
     pub(crate) messages_received: u64,
     pub(crate) generation: u64,
     pub(crate) snapshots: SnapshotState,
@@ -182,6 +186,11 @@ impl SimulatedNode {
         self.timer_expires_at()
     }
 
+    pub(crate) fn next_poll(&self) -> Option<MonoTime> {
+        let process = self.process.as_ref().filter(|process| !process.paused && process.tick_interval.is_some())?;
+        Some(process.polls_at)
+    }
+
     pub(crate) fn next_transfer(&self) -> Option<MonoTime> {
         let process = self.process.as_ref().filter(|process| !process.paused)?;
         let deadline = process.snapshots.manager.deadline();
@@ -255,6 +264,8 @@ impl SimulatedNode {
             syncing: None,
             jobs: VecDeque::new(),
             tick_interval: None,
+            polls_at: MonoTime::default(),
+            expiry: None,
             messages_received: 0,
             generation: 0,
             snapshots: SnapshotState::new(&world.snapshots, &self.snapshots, applied),

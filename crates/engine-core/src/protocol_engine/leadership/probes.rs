@@ -49,6 +49,7 @@ impl<P: Protocol> ProtocolEngine<P> {
     pub(crate) fn on_probe(&mut self, from: NodeId, probe: Probe) {
         match probe {
             Probe::Request { .. } | Probe::Measure(_) if self.is_disk_stalled() => {}
+            Probe::Clock(log_time) => self.on_clock_reading(from, log_time),
             Probe::Measure(request) => self.on_measure(from, request),
             Probe::Measurement(measurement) => self.on_measurement(from, *measurement),
             Probe::Request { sent_at_micros, probes_voters } => {
@@ -145,7 +146,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         }
     }
 
-    pub(super) fn send_probe(&mut self, to: NodeId, probe: Probe) {
+    pub(crate) fn send_probe(&mut self, to: NodeId, probe: Probe) {
         let message = EngineMessage::Probe(probe);
         self.effects.messages.push(Outgoing { to, lane: Lane::Control, after: WriteId(0), message });
     }

@@ -67,7 +67,10 @@ impl<P: Protocol> ProtocolEngine<P> {
             self.check_election_quorum()?;
             self.protocol.transfer_leadership(to)?;
             self.suspicion = None;
+            // The successor continues from the latest reading.
+            self.publish_clock(self.config.timing.heartbeat_interval);
             self.transfers.pending = Some((reason, Transfer::new(to, &self.config.timing, self.now)));
+            self.run_clock();
         }
         Ok(())
     }
@@ -114,7 +117,6 @@ impl<P: Protocol> ProtocolEngine<P> {
             return None;
         }
         self.transfers.failed = Some(transfer.to);
-        self.ticker.start_accepting(self.now);
         if let TransferReason::Request(id) = reason {
             self.reject([Rejected { id, reason: Rejection::TransferFailed { to: Some(transfer.to) } }]);
         }

@@ -25,6 +25,9 @@ impl Executor<'_> {
         command: LeaseCommand,
         user: Option<u32>,
     ) -> Result<Result<Outcome, Rejection>, CommandError> {
+        if matches!(command, LeaseCommand::Grant { .. } | LeaseCommand::Renew { .. }) {
+            self.sessions.timers.renewals.on_renewal(self.now);
+        }
         let (is_full, leases) = (!self.may_end_session(), &mut self.sessions.leases);
         let granted = |ttl_s| Outcome::Lease { ttl_s };
         Ok(match command {
@@ -60,7 +63,7 @@ impl Executor<'_> {
     }
 
     /// Ends the leases of a removed user. Those that exceed the limit of this entry accept no renewal and no key, and
-    /// the leader's next `Expire` commands end them.
+    /// the leader's next expiries end them.
     pub(crate) fn end_leases_of(&mut self, user: u32) {
         self.sessions.leases.expire_all_of(user);
         while self.may_end_session()

@@ -2,7 +2,7 @@
 //! batch. [`native`], [`mvcc`] and [`lease`] define what each command changes, and its reply.
 //!
 //! The overlay stages the changes of one command, then keeps or discards all of them. A command that changes something
-//! increases the revision by one. Before the first command of an entry, expired sessions end.
+//! increases the revision by one. Before the first command of an entry, the sessions of removed users end.
 
 mod lease;
 mod lease_access;
@@ -20,6 +20,7 @@ use kv_api::{
 
 use crate::error::KvError;
 use crate::mvcc::overlay::Overlay;
+use crate::sessions::expiry::Expiry;
 use crate::sessions::{RequestDedup, SESSION_KEYS_MAX, Sessions};
 use crate::state::owner::Owner;
 use crate::state::store::Store;
@@ -101,7 +102,21 @@ impl<'a> Executor<'a> {
         (self.now, self.next_place) = (now, index.0 * PLACES);
         (self.ended_records, self.result_bytes, self.written_bytes) = (0, 0, 0);
         self.rejects_duplicates = false;
+        self.sessions.timers.on_entry(now);
         self.end_expired_sessions();
+    }
+
+    /// Ends the owners that were not renewed since the proposer has seen them, as far as one entry may.
+    pub(crate) fn expire(&mut self, Expiry { owners, bound }: Expiry) {
+        self.sessions.record_bound(bound);
+        for owner in owners.into_iter().map(Owner::from_stored) {
+            match owner {
+                _ if !self.may_end_session() => return,
+                _ if !self.sessions.is_ended_by(owner, bound, self.now) => {}
+                Owner::Session(session) => self.end_session(session),
+                Owner::Lease(lease) => self.end_lease(lease),
+            }
+        }
     }
 
     fn end_expired_sessions(&mut self) {

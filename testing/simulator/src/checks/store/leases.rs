@@ -1,32 +1,22 @@
-//! The etcd leases of the reference model. A lease expires only at an `Expire` command, and only after its full time to
-//! live has passed since its last renewal and since the first `Expire` of the current leader, or twice that time
-//! since its last renewal.
+//! The etcd leases of the reference model. A lease expires only at an expiry that names it, and only if it was not
+//! renewed meanwhile and its deadline has passed.
 
 use std::collections::BTreeMap;
 
-use consensus_api::{Ballot, LogTime};
+use consensus_api::LogTime;
+use kv_machine::Expiry;
 use kv_machine::mvcc::{LEASE_TTL_S_MAX, LEASE_TTL_S_MIN, LeaseId, Rejection};
 
 #[derive(Debug)]
 struct Lease {
     ttl_s: u64,
-    /// When the time to live last began.
-    since: LogTime,
     renewed_at: LogTime,
     user: Option<u32>,
-}
-
-impl Lease {
-    fn deadline_ms(&self) -> u64 {
-        (self.since.millis + 1000 * self.ttl_s).min(self.renewed_at.millis + 2000 * self.ttl_s)
-    }
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Leases {
     granted: BTreeMap<LeaseId, Lease>,
-    /// The ballot in the last `Expire` command.
-    leader: Ballot,
 }
 
 impl Leases {
@@ -48,14 +38,14 @@ impl Leases {
             return Err(Rejection::LeaseExists);
         }
         let ttl_s = ttl_s.clamp(LEASE_TTL_S_MIN, LEASE_TTL_S_MAX);
-        self.granted.insert(id, Lease { ttl_s, since: now, renewed_at: now, user });
+        self.granted.insert(id, Lease { ttl_s, renewed_at: now, user });
         Ok(ttl_s)
     }
 
     /// Renews a lease, and returns its time to live in seconds.
     pub(super) fn renew(&mut self, id: LeaseId, now: LogTime) -> Result<u64, Rejection> {
         let lease = self.granted.get_mut(&id).ok_or(Rejection::LeaseNotFound)?;
-        (lease.since, lease.renewed_at) = (now, now);
+        lease.renewed_at = now;
         Ok(lease.ttl_s)
     }
 
@@ -70,15 +60,13 @@ impl Leases {
         revoked
     }
 
-    /// Removes the leases that are due, and returns them in the order of their deadlines.
-    pub(super) fn expire(&mut self, leader: Ballot, due_before: LogTime, now: LogTime) -> Vec<LeaseId> {
-        if std::mem::replace(&mut self.leader, leader) != leader {
-            self.granted.values_mut().for_each(|lease| lease.since = now);
-        }
-        let deadlines = self.granted.iter().map(|(id, lease)| (lease.deadline_ms(), *id));
-        let mut due: Vec<_> = deadlines.filter(|(deadline_ms, _)| *deadline_ms < due_before.min(now).millis).collect();
-        due.sort_unstable();
-        let due: Vec<LeaseId> = due.into_iter().map(|(_, id)| id).collect();
+    /// Removes the leases that the entry ends, and returns them in its order.
+    pub(super) fn expire(&mut self, expiry: &Expiry, now: LogTime) -> Vec<LeaseId> {
+        let is_over = |lease: &Lease| {
+            lease.renewed_at < expiry.bound.renewed_before && lease.renewed_at.millis + 1000 * lease.ttl_s < now.millis
+        };
+        let named = expiry.owners.iter().filter_map(|owner| LeaseId::of_owner(*owner));
+        let due: Vec<LeaseId> = named.filter(|id| self.granted.get(id).is_some_and(is_over)).collect();
         self.granted.retain(|id, _| !due.contains(id));
         due
     }

@@ -53,10 +53,20 @@ impl Applied {
         reply: Reply,
     ) -> Result<Vec<SessionNews>, Violation> {
         let data = Batch { requests: vec![request] }.encode().unwrap();
+        self.replies_to((node, index), millis, data, Replies { replies: vec![reply] }.encode().unwrap())
+    }
+
+    fn replies_to(
+        &mut self,
+        (node, index): (NodeId, u64),
+        millis: u64,
+        data: Bytes,
+        reply: Bytes,
+    ) -> Result<Vec<SessionNews>, Violation> {
         let payload = Payload::Command { id: id(index), data: Data(data) };
         let (index, ballot, log_time) = (LogIndex(index), Ballot::new(1, ONE), LogTime { millis });
         let entry = Arc::new(Entry { index, ballot, log_time, payload });
-        self.checks.replied(node, &[entry], &[Replies { replies: vec![reply] }.encode().unwrap()])
+        self.checks.replied(node, &[entry], &[reply])
     }
 
     fn applies(&mut self, millis: u64, request: Request, reply: Reply) -> Result<Vec<SessionNews>, Violation> {
@@ -100,10 +110,12 @@ fn only_acknowledged_requests_are_forgotten() {
 }
 
 #[test]
-fn a_session_expires_exactly_after_its_ttl() {
+fn a_session_ends_exactly_at_its_expiry() {
     let mut applied = Applied::new();
     assert_eq!(applied.applies(11_000, append(1, 1), written(1)), Ok(vec![]));
-    applied.finds(12_000, append(2, 1), Reply::SessionExpired, "too early");
+    applied.finds(13_001, append(2, 1), Reply::SessionExpired, "too early");
+    applied.last += 1;
+    applied.replies_to((ONE, applied.last), 13_001, expiry_of(SESSION, 12_000), Bytes::new()).unwrap();
     let expired = SessionNews::Expired(SESSION);
     assert_eq!(applied.applies(13_001, append(1, 1), Reply::SessionExpired), Ok(vec![expired]));
     assert_eq!(applied.applies(13_001, keep_alive(1), Reply::SessionExpired), Ok(vec![]));

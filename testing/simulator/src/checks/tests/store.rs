@@ -57,10 +57,9 @@ impl Log {
         self.execute(mvcc::Command::Lease(command), revision, outcome)
     }
 
-    fn expire(&mut self, now_ms: u64, round: u64, revision: u64) -> Result<Vec<StoreNews>, Violation> {
+    fn expire(&mut self, now_ms: u64, renewed_before_ms: u64) -> Result<Vec<StoreNews>, Violation> {
         self.now_ms = now_ms;
-        let (leader, due_before) = (Ballot::new(round, ONE), LogTime { millis: now_ms });
-        self.lease(LeaseCommand::Expire { leader, due_before }, revision, Outcome::Done)
+        self.apply(expiry_of(LEASE.as_owner(), renewed_before_ms), Bytes::new())
     }
 
     fn read(&self, revision: i64, found: Result<Vec<ScanItem>, Rejection>) -> Result<(), Violation> {
@@ -104,22 +103,13 @@ fn a_key_that_outlives_its_revoked_lease_is_detected() {
 }
 
 #[test]
-fn a_lease_expires_exactly_after_its_ttl_under_one_leader() {
-    let under_second_leader = || {
-        let mut log = Log::with_leased_key();
-        assert_eq!(log.expire(0, 1, 2), Ok(Vec::new()));
-        assert_eq!(log.expire(1_500, 2, 2), Ok(Vec::new()));
-        log
-    };
-    assert!(breaks(&under_second_leader().expire(3_500, 2, 3), "store"), "the lease expires too early");
-    assert!(breaks(&under_second_leader().expire(3_501, 2, 2), "store"), "the lease does not expire");
-    assert_eq!(under_second_leader().expire(3_501, 2, 3), Ok(vec![StoreNews::LeaseExpired(LEASE, 1)]));
-}
-
-#[test]
-fn a_new_leader_does_not_extend_a_lease_beyond_twice_its_ttl() {
-    assert_eq!(Log::with_leased_key().expire(4_000, 1, 2), Ok(Vec::new()));
-    assert!(breaks(&Log::with_leased_key().expire(4_001, 1, 2), "store"), "the lease does not expire");
+fn an_expiry_ends_a_lease_that_is_overdue_and_was_not_renewed_meanwhile() {
+    assert_eq!(Log::with_leased_key().expire(2_000, 1), Ok(Vec::new()));
+    assert_eq!(Log::with_leased_key().expire(2_001, 0), Ok(Vec::new()));
+    let mut log = Log::with_leased_key();
+    assert_eq!(log.expire(2_001, 1), Ok(vec![StoreNews::LeaseExpired(LEASE, 1)]));
+    let with_lease = StoreState { revision: 3, leases: vec![LEASE], ..StoreState::default() };
+    assert!(breaks(&log.checks.compare_store(TWO, log.last, &with_lease), "store"), "the lease does not expire");
 }
 
 #[test]

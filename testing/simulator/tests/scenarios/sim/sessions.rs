@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use consensus_api::{Data, NodeId, RequestId};
-use kv_machine::{Batch, Command, Expect, Reply, Request, SessionId, SessionTag};
+use kv_machine::{AuthState, Batch, Command, Expect, Reply, Request, SessionId, SessionTag};
 use simulator::world::Response;
 
 use super::{MessageNames, Sim, encoded, no_violation};
@@ -20,8 +20,9 @@ impl<P: MessageNames> Sim<P> {
     /// Requests a session with this lifetime.
     pub(crate) fn request_open(&mut self, node: NodeId, ttl: Duration) -> RequestId {
         let ttl_ms = ttl.as_millis() as u64;
-        let command = Command::open_session(ttl_ms);
-        no_violation(self.world.propose(node, encoded(&command))).expect("the node runs")
+        let batch = Batch { requests: vec![Command::open_session(ttl_ms).into()] };
+        no_violation(self.world.propose(node, AuthState::default().encode_batch(&batch).expect("is small")))
+            .expect("the node runs")
     }
 
     /// Renews the session and returns the reply, in a running world.
