@@ -147,12 +147,6 @@ pub trait StateMachine: Send + 'static {
         0
     }
 
-    /// Returns the latest format of entries that this build reads, or zero if it has only one. Replicas report their
-    /// formats to each other, so that a new format can wait for all members. It does not affect the comparison of states.
-    fn format(&self) -> u32 {
-        0
-    }
-
     /// Returns the last index that would survive a power loss now. The log is never trimmed beyond it.
     fn persisted(&self) -> Result<LogIndex, StoreError>;
 

@@ -64,7 +64,7 @@ pub(crate) struct HashReport {
 const NO_STATE: LogIndex = LogIndex(u64::MAX);
 
 impl HashReport {
-    /// Adds the sender's [format](consensus_api::StateMachine::format) and its [`PEER_VERSION`]. Version 0.1.0 would drop a
+    /// Adds the sender's format and its [`PEER_VERSION`]. Version 0.1.0 would drop a
     /// report with another field, but it ignores a hash at index zero.
     pub(crate) fn with_versions(mut self, format: u32) -> HashReport {
         let (hash, state_hash) = (format.into(), PEER_VERSION.into());

@@ -161,7 +161,6 @@ pub(crate) struct SharedStatus {
     pub(crate) admission: Arc<AdmissionControl>,
     pub(crate) diagnostics: Arc<Mutex<Arc<Diagnostics>>>,
     pub(crate) versions: Arc<Versions>,
-    pub(crate) formats: Arc<Versions>,
 }
 
 impl SharedStatus {
@@ -181,7 +180,6 @@ impl SharedStatus {
             role_changed: Arc::default(),
             is_quorum_silent: watch::Sender::default(),
             leader_lost_at: Arc::default(),
-            formats: Arc::default(),
             diagnostics: Arc::default(),
             applied_membership,
             counters,

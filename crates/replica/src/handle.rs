@@ -143,11 +143,6 @@ impl Replica {
         self.shared.admission.batch_commands_max()
     }
 
-    /// Returns the lowest [format](consensus_api::StateMachine::format) of all members, or zero if one is unknown.
-    pub fn members_format(&self) -> u32 {
-        self.shared.formats.lowest(self.node, &self.shared.status.borrow().engine.membership, clock::now)
-    }
-
     /// Sends one request and waits for its outcome. Returns `None` at the deadline, or once `abandoned` completes,
     /// which means that no response is expected any more.
     async fn request_once(

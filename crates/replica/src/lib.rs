@@ -193,12 +193,8 @@ pub fn start<E: Engine>(config: ReplicaConfig, parts: Parts) -> Result<Replica, 
 
     let transport = parts.transport.clone();
     let pending = Arc::new(Pending::new(node, boot, requests_max));
-    let (version, format) = (parts.machine.version(), parts.machine.format());
-    let shared = SharedStatus {
-        versions: Arc::new(Versions::new(version)),
-        formats: Arc::new(Versions::new(format)),
-        ..SharedStatus::of(&core, newest)
-    };
+    let version = parts.machine.version();
+    let shared = SharedStatus { versions: Arc::new(Versions::new(version)), ..SharedStatus::of(&core, newest) };
     let rollbacks = RollbackCheck::new(boot, parts.log.is_synced().then(|| stored.last()));
     *shared.counters.stored.lock() = stored;
     shared.applied_membership.lock().clone_from(&applied.membership);

@@ -189,10 +189,7 @@ async fn with_quepaxa_the_sum_survives_kills_a_snapshot_and_a_restart_of_all_nod
 mod manual {
     use super::*;
 
-    async fn replace(nodes: &mut Processes, id: usize, program: &Path) {
-        nodes.kill(id).await;
-        nodes.start_program(id, program);
-        nodes.check_sum(id).await;
+    async fn increment_everywhere(nodes: &mut Processes) {
         for id in (1..=3).cycle().take(120) {
             nodes.increment(id).await;
         }
@@ -201,13 +198,14 @@ mod manual {
     async fn upgrade_accounts(engine: &'static str) {
         let previous =
             std::env::var_os("PREVIOUS_ACCOUNTS").expect("set PREVIOUS_ACCOUNTS, or run 'make test-upgrade'");
-        let (previous, this) = (Path::new(&previous), Path::new(env!("CARGO_BIN_EXE_accounts")));
         let mut nodes = Processes::new(engine, true);
-        (1..=3).for_each(|id| nodes.start_program(id, previous));
-        nodes.increment(1).await;
-        for (id, program) in [(1, this), (2, this), (1, previous), (3, this), (1, this), (2, this)] {
-            replace(&mut nodes, id, program).await;
+        (1..=3).for_each(|id| nodes.start_program(id, previous.as_ref()));
+        increment_everywhere(&mut nodes).await;
+        for id in 1..=3 {
+            nodes.kill(id).await;
         }
+        (1..=3).for_each(|id| nodes.start(id));
+        increment_everywhere(&mut nodes).await;
         for id in 1..=3 {
             nodes.check_sum(id).await;
         }

@@ -41,7 +41,6 @@ const BATCH_TIME_MAX: Duration = Duration::from_millis(5);
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     log_time_ms: AtomicU64,
-    /// The version, packed with the format.
     version: AtomicU32,
     pub(crate) empty_ranges: EmptyRanges,
     /// `None` unless the program owns a database.
@@ -55,12 +54,7 @@ impl Progress {
 
     /// Returns the highest version that an executed command has required, and at least 1.
     pub(crate) fn version(&self) -> u32 {
-        Format::unpack(self.version.load(Ordering::Acquire)).1.max(1)
-    }
-
-    /// Returns the latest format that the cluster has used.
-    pub(crate) fn format(&self) -> Format {
-        Format::unpack(self.version.load(Ordering::Acquire)).0
+        self.version.load(Ordering::Acquire).max(1)
     }
 }
 
@@ -71,9 +65,8 @@ pub(crate) struct Environment<'a> {
     pub(crate) directory: Option<&'a Path>,
     /// The folder for the program's database. It is unused if there is none.
     pub(crate) folder: &'a Path,
-    /// The members and the format if the tables are blank.
+    /// The members if the tables are blank.
     pub(crate) founders: &'a Membership,
-    pub(crate) format: Format,
 }
 
 /// A [`StateMachine`] that runs a [`Machine`], and stores it in a store's tables. Its methods may block.
@@ -96,9 +89,9 @@ pub(crate) struct Adapter {
 impl Adapter {
     /// Restores `machine` from the tables. If they are blank, saves it there as the initial state.
     pub(crate) fn open<M: Machine>(machine: Reader<M>, environment: Environment<'_>) -> Result<Adapter, MachineError> {
-        let Environment { tables, directory, folder, founders, format } = environment;
+        let Environment { tables, directory, folder, founders } = environment;
         let demand = (M::KIND == MachineKind::OwnDatabase).then(Arc::default);
-        let progress = Arc::new(Progress { version: format.pack(1).into(), demand, ..Progress::default() });
+        let progress = Arc::new(Progress { demand, ..Progress::default() });
         let tables = progress.empty_ranges.over(tables);
         let mut adapter = Adapter {
             executor: M::executor(machine, tables.clone(), folder).map_err(MachineError::Database)?,
@@ -161,10 +154,6 @@ impl StateMachine for Adapter {
 
     fn version(&self) -> u32 {
         self.executor.version()
-    }
-
-    fn format(&self) -> u32 {
-        Format::Second as u32
     }
 
     fn persisted(&self) -> Result<LogIndex, StoreError> {

@@ -36,6 +36,7 @@ impl BatchedCommand<'_> {
 
 /// The commands of an entry.
 pub(crate) struct CommandBatch<'a> {
+    pub(crate) format: Format,
     pub(crate) key_ttl_ms: u64,
     pub(crate) commands: Vec<BatchedCommand<'a>>,
 }
@@ -68,11 +69,10 @@ impl CommandBatch<'_> {
     /// Returns the commands of an envelope in either format, or `None` if it is invalid.
     pub(crate) fn of(envelope: &Envelope) -> Option<CommandBatch<'_>> {
         let mut rest = &envelope.command.0[..];
-        if let (Format::First, version) = Format::unpack(envelope.version) {
-            return Some(CommandBatch {
-                key_ttl_ms: 0,
-                commands: vec![BatchedCommand { version, key: "", encoded: rest }],
-            });
+        let format = Format::of(envelope.version);
+        if format == Format::First {
+            let commands = vec![BatchedCommand { version: envelope.version, key: "", encoded: rest }];
+            return Some(CommandBatch { format, key_ttl_ms: 0, commands });
         }
         let (key_ttl_ms, mut commands) = (rest.try_get_u64_le().ok()?, Vec::new());
         while !rest.is_empty() {
@@ -80,7 +80,7 @@ impl CommandBatch<'_> {
             let key = if key.is_empty() { "" } else { str::from_utf8(key).ok()? };
             commands.push(BatchedCommand { version, key, encoded: get_bytes(&mut rest)? });
         }
-        matches!(envelope.session, SessionId::Process(_)).then_some(CommandBatch { key_ttl_ms, commands })
+        matches!(envelope.session, SessionId::Process(_)).then_some(CommandBatch { format, key_ttl_ms, commands })
     }
 }
 

@@ -1,6 +1,5 @@
 //! Writes a copy of the state to the tables, on any thread, while commands continue.
 
-use std::io::Write;
 use std::sync::Arc;
 
 use consensus_api::{StoreError, TableBatch, Tables};
@@ -9,7 +8,6 @@ use parking_lot::Mutex;
 use super::MachineError;
 use super::database::WriteSnapshot;
 use super::executor::StateCopy;
-use super::format::Format;
 use super::full_snapshots::Demand;
 use super::tables::{self, Header, SavedBy, Stream};
 
@@ -46,8 +44,7 @@ impl Checkpoint {
             },
             Content::State(state, (version, shape)) => {
                 let fingerprint = state.fingerprint().map_err(MachineError::Save)?;
-                let (stream, exact_hash) =
-                    write_state(tables, previous, &mut batch, state, Format::unpack(header.version).0)?;
+                let (stream, exact_hash) = write_state(tables, previous, &mut batch, state)?;
                 header.extension.saved_by = Some(SavedBy { version, shape, fingerprint, exact_hash });
                 stream
             }
@@ -59,30 +56,23 @@ impl Checkpoint {
     }
 }
 
-/// Writes a state, and reads it back: the log is trimmed after a snapshot, so a later start would have no way back. If
-/// the first format changes the state, the second is used, which a member of version 0.1.0 refuses to install.
+/// Writes a state, and reads it back: the log is trimmed after a snapshot, so a later start would have no way back.
 fn write_state(
     tables: &dyn Tables,
     previous: Stream,
     batch: &mut TableBatch,
     state: Box<dyn StateCopy>,
-    format: Format,
 ) -> Result<(Stream, Option<u64>), MachineError> {
-    let (mut round_trip, mut leftovers) = (None, TableBatch::default());
-    let save = |to: &mut dyn Write| state.save(format, to).map(|check| round_trip = check);
-    let stream = tables::write_stream(tables, previous, &mut leftovers, save)?;
-    // The decoded state takes the memory of the copy, unless that may be needed again.
-    let spare = (format == Format::First).then_some(state);
+    let mut round_trip = None;
+    let stream = tables::write_stream(tables, previous, batch, |to| state.save(to).map(|check| round_trip = check))?;
+    // The decoded state takes the memory of the copy.
+    drop(state);
     release_free_memory(stream);
     let checked = round_trip.map(|it| tables::read_stream(tables, stream, |saved| it.check(saved)).map(|()| it.hash));
     release_free_memory(stream);
-    match (checked.transpose(), spare) {
-        (Err(MachineError::Restore(_)), Some(state)) => write_state(tables, previous, batch, state, Format::Second),
-        (Err(MachineError::Restore(error)), None) => Err(MachineError::Save(error)),
-        (checked, _) => {
-            batch.changes.extend(leftovers.changes);
-            checked.map(|hash| (stream, hash))
-        }
+    match checked.transpose() {
+        Err(MachineError::Restore(error)) => Err(MachineError::Save(error)),
+        checked => checked.map(|hash| (stream, hash)),
     }
 }
 

@@ -25,7 +25,7 @@ pub(crate) enum SessionId {
 /// A command in the log.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Envelope {
-    /// The version of the state machine that the command requires, [packed](super::format) with the format.
+    /// The mark of a batch's [format](super::format), or the version of the state machine that a single command requires.
     pub(crate) version: u32,
     pub(crate) session: SessionId,
     /// The command's number within the session, from 1.

@@ -37,7 +37,7 @@ impl MachineKind {
 /// A copy of a state in memory at one index, which any thread may use while commands continue.
 pub trait StateCopy: Send {
     /// Writes the state to a stream. Returns the check of that stream, if the state has one.
-    fn save(&self, format: Format, to: &mut dyn Write) -> Result<Option<RoundTrip>, BoxError>;
+    fn save(&self, to: &mut dyn Write) -> Result<Option<RoundTrip>, BoxError>;
 
     /// Hashes the state.
     fn fingerprint(&self) -> Result<u64, BoxError>;

@@ -1,31 +1,31 @@
-//! The versions of what the library writes around and for a program's values.
+//! The formats of the library's entries.
 //!
-//! A new cluster begins with the latest format. A cluster of version 0.1.0 keeps the first format until all members
-//! have reported the second, and the first entry in that format makes the change permanent.
+//! A node proposes only the latest format. It executes an entry by the rules of that entry's format, so a log of any
+//! release replays with the results that it had.
 
-/// A version of the library's entries, tables and [encoding](super::encoding).
+/// The layout of an entry's commands, and the rules by which they are executed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Format {
-    /// MessagePack, and one command in each entry.
+    /// One command in each entry. Commands and records are MessagePack.
     First = 1,
-    /// The exact encoding, and [batches](super::batch).
+    /// [Batches](super::batch), and the exact [encoding](super::encoding).
     #[default]
     Second = 2,
 }
 
-/// Entries and tables have no field for the format, so it is the highest bit of the state machine's version. A build
-/// that knows only the first format then halts before them, as it does for any version that is too new.
-const SECOND_BIT: u32 = 1 << 31;
+/// An envelope has no field for the format. In the first format, its version is that of its command. This bit marks a
+/// batch instead, whose commands have their own versions. The header of the tables may have the bit too.
+const BATCH_BIT: u32 = 1 << 31;
 
 impl Format {
     /// The highest version that a state machine can have.
-    pub(super) const VERSION_MAX: u32 = SECOND_BIT - 1;
+    pub(super) const VERSION_MAX: u32 = BATCH_BIT - 1;
 
-    pub(crate) fn pack(self, version: u32) -> u32 {
-        if self == Format::Second { version | SECOND_BIT } else { version }
-    }
+    /// The version of an envelope in the latest format.
+    pub(crate) const LATEST_MARK: u32 = BATCH_BIT;
 
-    pub(crate) fn unpack(stored: u32) -> (Format, u32) {
-        (if stored & SECOND_BIT == 0 { Format::First } else { Format::Second }, stored & Format::VERSION_MAX)
+    /// Returns the format of an envelope with this version.
+    pub(crate) fn of(version: u32) -> Format {
+        if version < BATCH_BIT { Format::First } else { Format::Second }
     }
 }

@@ -108,11 +108,11 @@ impl<M: InMemoryStateMachine> Executor for InMemory<M> {
         self.prepared.decode(position, command)
     }
 
-    fn execute(&mut self, position: usize, context: Context, format: Format, to: &mut Vec<u8>) -> Executed {
+    fn execute(&mut self, position: usize, context: Context, _: Format, to: &mut Vec<u8>) -> Executed {
         let command = self.prepared.take(position);
         let writer = self.writer.get_or_insert_with(|| self.machine.blocking_write());
         let reply = writer.change(|machine| Ok::<_, MachineError>(machine.apply(command, context)))?;
-        Ok(encoding::encode_into(&reply, format, to))
+        Ok(encoding::encode_into(&reply, to))
     }
 
     fn end_entry(&mut self) {
@@ -139,8 +139,8 @@ impl<M: InMemoryStateMachine> Executor for InMemory<M> {
 struct Cloned<M>(M);
 
 impl<M: InMemoryStateMachine> StateCopy for Cloned<M> {
-    fn save(&self, format: Format, to: &mut dyn Write) -> Result<Option<RoundTrip>, BoxError> {
-        self.0.save_as(format, to)?;
+    fn save(&self, to: &mut dyn Write) -> Result<Option<RoundTrip>, BoxError> {
+        self.0.save(to)?;
         Ok(self.0.round_trip()?.map(|it| if M::CHECKS_SNAPSHOTS { it } else { it.unchecked() }))
     }
 

@@ -93,7 +93,7 @@ impl<M: OnDiskStateMachine> Executor for InTables<M> {
         let mut records = Records::new(self.tables.clone(), std::mem::take(&mut self.changes));
         let reply = self.machine.apply(command, context, &mut records)?;
         self.changes = records.into_changes()?;
-        Ok(encoding::encode_into(&reply, format, to))
+        Ok(encoding::encode_into(&reply, to))
     }
 
     fn take_changes(&mut self, batch: &mut TableBatch) {

@@ -128,10 +128,10 @@ impl<M: DatabaseStateMachine> Executor for InDatabase<M> {
         self.prepared.decode(position, command)
     }
 
-    fn execute(&mut self, position: usize, context: Context, format: Format, to: &mut Vec<u8>) -> Executed {
+    fn execute(&mut self, position: usize, context: Context, _: Format, to: &mut Vec<u8>) -> Executed {
         let command = self.prepared.take(position);
         let reply = self.with(|machine| machine.apply(command, context)).map_err(MachineError::Database)?;
-        Ok(encoding::encode_into(&reply, format, to))
+        Ok(encoding::encode_into(&reply, to))
     }
 
     fn restore(&mut self, saved: &mut dyn Read) -> Result<(), BoxError> {

@@ -7,7 +7,6 @@ use serde::de::DeserializeOwned;
 use twox_hash::XxHash3_64;
 
 use super::encoding::RoundTrip;
-use super::format::Format;
 use super::shape::shape_of;
 use super::{BoxError, encoding, fingerprint};
 
@@ -41,11 +40,6 @@ pub trait Snapshot {
     }
 
     #[doc(hidden)]
-    fn save_as(&self, _: Format, to: &mut dyn Write) -> Result<(), BoxError> {
-        self.save(to)
-    }
-
-    #[doc(hidden)]
     fn round_trip(&self) -> Result<Option<RoundTrip>, BoxError> {
         Ok(None)
     }
@@ -58,11 +52,7 @@ pub trait Snapshot {
 
 impl<T: Serialize + DeserializeOwned> Snapshot for T {
     fn save(&self, to: &mut dyn Write) -> Result<(), BoxError> {
-        self.save_as(Format::Second, to)
-    }
-
-    fn save_as(&self, format: Format, to: &mut dyn Write) -> Result<(), BoxError> {
-        encoding::write(self, format, to)
+        encoding::write(self, to)
     }
 
     fn round_trip(&self) -> Result<Option<RoundTrip>, BoxError> {

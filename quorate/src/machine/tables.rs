@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   state      "applied"                 ──▶ Header: the applied state, and where the stream is
-//!              "extension"               ──▶ the fields of the header that version 0.1.0 lacks
+//!              "extension"               ──▶ the fields of the header that older tables lack
 //!              "chunk" + side + number   ──▶ the next part of the stream of a state in memory
 //!   sessions   see `sessions`
 //!   records    see `records`
@@ -21,6 +21,7 @@ use consensus_api::{
 use serde::{Deserialize, Serialize};
 
 use super::executor::MachineKind;
+use super::format::Format;
 use super::{BoxError, MachineError};
 
 /// The names of the tables that a store needs for a [`Machine`](super::Machine).
@@ -60,8 +61,7 @@ impl Stream {
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Header {
-    /// The highest version that an executed command has required, [packed](super::format) with the format.
-    pub(super) version: u32,
+    version: u32,
     is_on_disk: bool,
     pub(super) stream: Stream,
     applied: (LogId, LogTime, u64, Option<AppliedMembership>, DuplicateFilter),
@@ -69,7 +69,7 @@ pub(super) struct Header {
     pub(super) extension: Extension,
 }
 
-/// It is stored with the header's index, because version 0.1.0 may replace the header and leave this record.
+/// It counts only if it has the header's index, because version 0.1.0 may have replaced the header and left this record.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct Extension {
     has_own_database: bool,
@@ -106,6 +106,11 @@ impl Header {
 
     pub(super) fn index(&self) -> LogIndex {
         self.applied.0.index
+    }
+
+    /// Returns the highest version that an executed command has required.
+    pub(super) fn version(&self) -> u32 {
+        self.version & Format::VERSION_MAX
     }
 
     pub(super) fn has_stream(&self) -> bool {

@@ -77,13 +77,8 @@ struct Node<M = Register> {
 
 fn try_open<M: Machine>(machine: M, tables: &Arc<MemoryTables>) -> Result<Node<M>, MachineError> {
     let reader = Reader::new(machine);
-    let environment = Environment {
-        tables: tables.clone(),
-        directory: None,
-        folder: "".as_ref(),
-        founders: &members(0),
-        format: Format::First,
-    };
+    let environment =
+        Environment { tables: tables.clone(), directory: None, folder: "".as_ref(), founders: &members(0) };
     Adapter::open(reader.clone(), environment).map(|adapter| Node { adapter, reader, millis: 1 })
 }
 
@@ -101,7 +96,7 @@ fn payload(envelope: &Envelope) -> Payload {
 }
 
 fn reply(text: &str) -> Option<Data> {
-    Some(rmp_serde::to_vec_named(text).unwrap().into())
+    Some(encoding::encode(&text.to_owned()).unwrap().into())
 }
 
 impl<M: Machine> Node<M> {

@@ -57,10 +57,9 @@ impl Shared {
     /// Proposes one entry, and replies to its callers. Gives up once all of them have left.
     async fn propose(&self, mut batch: Vec<Queued>) {
         let Some(deadline) = batch.iter().map(|queued| queued.deadline).min() else { return };
-        let encoded =
-            CommandBatch { key_ttl_ms: self.key_ttl_ms(), commands: batch.iter().map(Queued::command).collect() }
-                .encode();
-        let proposal = self.as_member(self.propose_in_session(Format::Second.pack(0), encoded, batch.len(), deadline));
+        let commands = batch.iter().map(Queued::command).collect();
+        let encoded = CommandBatch { format: Format::default(), key_ttl_ms: self.key_ttl_ms(), commands }.encode();
+        let proposal = self.as_member(self.propose_in_session(encoded, batch.len(), deadline));
         let all_left = async {
             for queued in &mut batch {
                 queued.reply.closed().await;

@@ -113,7 +113,7 @@ impl<M: Machine> Node<M> {
     }
 
     async fn propose_typed(&self, key: Option<&str>, command: M::Input) -> Result<M::Output, RequestError> {
-        let (version, encoded) = (M::version_for(&command), encoding::encode_command(&command, self.shared.format()));
+        let (version, encoded) = (M::version_for(&command), encoding::encode_command(&command));
         drop(command);
         let encoded = encoded.map_err(|error| invalid(format!("{error}; use a type that decodes what it encodes")))?;
         let reply = self.propose_encoded(key, version, encoded).await?;
@@ -135,9 +135,6 @@ impl<M> Node<M> {
         if version > shared.proposer.progress.version() {
             Box::pin(shared.as_member(shared.check_version(version, deadline))).await?;
         }
-        if shared.format() == Format::First {
-            return Box::pin(shared.as_member(shared.propose_alone(key, version, encoded.into(), deadline))).await;
-        }
         let (reply, replied) = oneshot::channel();
         // If the task has ended, the reply is dropped.
         shared.proposer.queue.send(Queued { version, key: key.unwrap_or_default().into(), encoded, deadline, reply });
@@ -146,40 +143,13 @@ impl<M> Node<M> {
 }
 
 impl Shared {
-    /// Returns the latest format that all members read.
-    fn format(&self) -> Format {
-        match self.proposer.progress.format() {
-            Format::First if self.replica.members_format() < Format::Second as u32 => Format::First,
-            _ => Format::Second,
-        }
-    }
-
     pub(super) fn key_ttl_ms(&self) -> u64 {
         u64::try_from(self.settings.key_ttl.as_millis()).unwrap_or(u64::MAX)
-    }
-
-    /// Proposes a command in the first format.
-    async fn propose_alone(
-        &self,
-        key: Option<&str>,
-        version: u32,
-        command: Data,
-        deadline: Instant,
-    ) -> Result<Bytes, RequestError> {
-        if encoding::format_of(&command) > Format::First {
-            return Err(invalid(
-                "a member on Quorate 0.1.0 would decode it wrongly; upgrade and start all members".into(),
-            ));
-        }
-        let Some(key) = key else { return self.propose_in_session(version, command, 1, deadline).await };
-        let created = self.proposer.progress.log_time();
-        self.repeat(Envelope::with_key(key, self.key_ttl_ms(), created, version, command), 1, deadline).await
     }
 
     /// Proposes an entry with `count` commands under the next number of this node's session.
     pub(super) async fn propose_in_session(
         &self,
-        version: u32,
         command: Data,
         count: usize,
         deadline: Instant,
@@ -188,6 +158,7 @@ impl Shared {
         let (number, created) = (numbers.lock().allocate(), progress.log_time());
         let _outstanding = Outstanding { numbers, number };
         let (session, acked_below) = (SessionId::Process(*session), numbers.lock().acked_below());
+        let version = Format::LATEST_MARK;
         self.repeat(Envelope { version, session, number, acked_below, ttl_ms: 0, created, command }, count, deadline)
             .await
     }

@@ -17,7 +17,7 @@ use super::proposer::Proposer;
 use super::settings::Settings;
 use super::store::{SupervisedStore, on_disk};
 use super::supervisor;
-use crate::machine::{Adapter, BoxError, Environment, Format, FullSnapshots, Machine, Progress, Reader, read_applied};
+use crate::machine::{Adapter, BoxError, Environment, FullSnapshots, Machine, Progress, Reader, read_applied};
 
 /// The maximum number of requests in flight at one node.
 const REQUESTS_MAX: usize = 65_536;
@@ -62,7 +62,7 @@ impl<S: SupervisedStore> Listening<S> {
         let initial = self.link.wait_for_founders(&self.settings, &*self.store).await?;
         let ready = self.enter(initial)?;
         tracing::info!(cluster = %ready.cluster, founders, "cluster bootstrapped");
-        Ok(Ready { format: Format::Second, ..ready })
+        Ok(ready)
     }
 
     /// Joins a running cluster as a learner; see [`JoinRequest`]. Returns at once, without a call of `ask`, if the
@@ -99,7 +99,7 @@ impl<S: SupervisedStore> Listening<S> {
         if let Some(peer) = self.settings.peers.keys().copied().find(is_unknown) {
             return Err(StartError::UnknownPeer { peer, founders: founders.all_voters().collect() });
         }
-        Ok(Ready { node: self, cluster, founders, format: Format::First })
+        Ok(Ready { node: self, cluster, founders })
     }
 }
 
@@ -108,8 +108,6 @@ pub struct Ready<S> {
     node: Listening<S>,
     cluster: ClusterId,
     founders: Membership,
-    /// The format for blank tables. A cluster that this start has not bootstrapped may have members of version 0.1.0.
-    format: Format,
 }
 
 impl<S: SupervisedStore> Ready<S> {
@@ -162,16 +160,11 @@ impl<S: SupervisedStore> Ready<S> {
         let folder = self.node.settings.database_folder.get_or_insert_default().clone();
         let (reader, adapter) = loop {
             let (reader, store, folder) = (Reader::new(machine.clone()), self.node.store.clone(), folder.clone());
-            let (founders, format) = (self.founders.clone(), self.format);
+            let founders = self.founders.clone();
             let opening = move || {
                 let folder = &folder.create(M::KIND, store.directory())?;
-                let environment = Environment {
-                    tables: store.tables(),
-                    directory: store.directory(),
-                    folder,
-                    founders: &founders,
-                    format,
-                };
+                let environment =
+                    Environment { tables: store.tables(), directory: store.directory(), folder, founders: &founders };
                 Adapter::open(reader.clone(), environment).map(|adapter| (reader, adapter))
             };
             match on_disk(opening).await {
@@ -232,7 +225,7 @@ impl<S: SupervisedStore> Ready<S> {
         progress: Arc<Progress>,
     ) -> Result<Node<M>, StartError> {
         let tables = Arc::downgrade(&self.tables());
-        let Ready { node: Listening { settings, store, link }, cluster, founders, .. } = self;
+        let Ready { node: Listening { settings, store, link }, cluster, founders } = self;
         let ident = store.ident();
         let engine = EngineConfig {
             node: settings.node,

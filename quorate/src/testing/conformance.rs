@@ -7,7 +7,7 @@ use std::fmt;
 
 use consensus_api::{LogIndex, LogTime};
 
-use crate::machine::{BoxError, Context, Format, InMemoryStateMachine, encoding, fingerprint};
+use crate::machine::{BoxError, Context, InMemoryStateMachine, encoding, fingerprint};
 
 /// How often the commands are repeated on a new state machine. A dependence on the order of a small `HashMap` shows in
 /// about every second run.
@@ -144,8 +144,7 @@ impl Run {
         run.add_state(&machine)?;
         for (at, command) in commands.iter().enumerate() {
             version = version.max(M::required_version(command));
-            run.commands
-                .push((encoding::encode_command(command, Format::Second).map_err(Violation::Encoding)?, version));
+            run.commands.push((encoding::encode_command(command).map_err(Violation::Encoding)?, version));
             let clone = machine.clone();
             let before = state_of(&clone)?;
             run.replies.push(run.apply(&mut machine, at)?);
@@ -170,9 +169,7 @@ impl Run {
         let ((command, version), index) = (&self.commands[at], at as u64 + 1);
         let context = Context::new(LogIndex(index), LogTime { millis: 1000 * index }, *version);
         let reply = encoding::decode(command).map(|command| machine.apply(command, context));
-        reply
-            .and_then(|reply| encoding::encode(&reply, Format::Second).and_then(|_| fingerprint(&reply)))
-            .map_err(Violation::Encoding)
+        reply.and_then(|reply| encoding::encode(&reply).and_then(|_| fingerprint(&reply))).map_err(Violation::Encoding)
     }
 
     fn restore<M: InMemoryStateMachine>(&self, mut machine: M, snapshot_at: usize) -> Result<M, Violation> {

@@ -28,7 +28,7 @@ use runtime::time::{Instant, sleep};
 
 use super::observer::{Observations, Observed};
 use crate::engine::{EngineFactory, MULTI_PAXOS, QUEPAXA, RAFT};
-use crate::machine::{Adapter, Environment, Format, Reader, encoding, fingerprint, read_applied};
+use crate::machine::{Adapter, Environment, Reader, encoding, fingerprint, read_applied};
 use crate::node::DatabaseFolder;
 use crate::{BoxError, Builder, Machine, Node};
 
@@ -94,18 +94,12 @@ pub fn simulate<M: Machine>(
 ) -> Result<Coverage, Failure> {
     let program = Program {
         open: &|tables, folder, founders| {
-            let environment = Environment {
-                tables,
-                directory: None,
-                folder: &folder.create(M::KIND, None)?,
-                founders,
-                format: Format::Second,
-            };
+            let environment = Environment { tables, directory: None, folder: &folder.create(M::KIND, None)?, founders };
             Adapter::open(Reader::new(machine.clone()), environment)
         },
         command: &|random| {
             let command = command(random);
-            Ok((M::version_for(&command), encoding::encode_command(&command, Format::Second)?.into()))
+            Ok((M::version_for(&command), encoding::encode_command(&command)?.into()))
         },
         hash_reply: |reply| fingerprint(&encoding::decode::<M::Output>(reply)?),
     };

@@ -16,7 +16,7 @@ impl<E: Engine> Driver<E> {
     /// Sends the recent hashes, the position and the summary of the log to all members.
     pub(super) fn send_reports(&self) {
         let EngineStatus { membership, commit_index, .. } = self.core.engine().status();
-        let report = self.consistency.report(&membership).with_versions(self.shared.formats.own());
+        let report = self.consistency.report(&membership).with_versions(0);
         self.send_to(membership.peers_of(self.node), &ReplicaMessage::AppliedHashes(report));
         self.snapshots.report_position(membership.peers_of(self.node).collect());
         let stored = self.shared.counters.stored.try_lock();
@@ -73,10 +73,9 @@ impl<E: Engine> Driver<E> {
         if !membership.contains(from) {
             return Ok(None);
         }
-        let [format, version] = report.versions();
+        let [_, version] = report.versions();
         self.consistency.on_report(from, report, &membership, leader)?;
         self.shared.versions.on_report(from, report.version, &membership, clock::now());
-        self.shared.formats.on_report(from, format, &membership, clock::now());
         self.record_lag(from, &report.hashes);
         if version >= rollback_check::PEER_VERSION_MIN {
             self.send_rollback_message(from, self.rollbacks.report(self.core.applied()));

@@ -45,9 +45,9 @@ impl Adapter {
             (EntryAction::Reply(reply), _) => reply,
             (EntryAction::Execute(_), None) => Outcome::Invalid.encode(),
             (EntryAction::Execute(_), Some((envelope, batch))) => {
-                let execute = |it: &mut Adapter| match Format::unpack(envelope.version) {
-                    (Format::First, version) => it.execute_alone(0, version, Format::First),
-                    (Format::Second, _) => it.execute_batch(envelope, &batch).map(Some),
+                let execute = |it: &mut Adapter| match batch.format {
+                    Format::First => it.execute_alone(0, envelope.version, Format::First),
+                    _ => it.execute_batch(envelope, &batch).map(Some),
                 };
                 let outcome = self.once(envelope, execute);
                 self.executor.end_entry();
@@ -72,18 +72,14 @@ impl Adapter {
     }
 
     fn execute_batch(&mut self, envelope: &Envelope, batch: &CommandBatch<'_>) -> Result<Vec<u8>, MachineError> {
-        self.progress.version.store(Format::Second.pack(self.progress.version()), Ordering::Release);
         let (mut outcomes, mut buffer) = (Vec::new(), Vec::new());
         for (position, command) in batch.commands.iter().enumerate() {
             self.index_offset += u64::from(position > 0);
             if command.key.is_empty() {
-                batch::put_executed(
-                    &mut outcomes,
-                    self.execute(position, command.version, Format::Second, &mut buffer)?,
-                );
+                batch::put_executed(&mut outcomes, self.execute(position, command.version, batch.format, &mut buffer)?);
             } else {
                 let own = Envelope::with_key(command.key, batch.key_ttl_ms, envelope.created, 0, Data::default());
-                self.once(&own, |it| it.execute_alone(position, command.version, Format::Second))?.put(&mut outcomes);
+                self.once(&own, |it| it.execute_alone(position, command.version, batch.format))?.put(&mut outcomes);
             }
         }
         Ok(outcomes)
@@ -114,7 +110,7 @@ impl Adapter {
         let executed = catch_panic(|| self.executor.execute(position, context, format, buffer));
         let reply = executed.map_err(|message| MachineError::Panicked { index, message })??;
         if version > self.progress.version() {
-            self.progress.version.store(self.progress.format().pack(version), Ordering::Release);
+            self.progress.version.store(version, Ordering::Release);
         }
         self.state_hash.on_command(index);
         let reply = reply.inspect_err(|error| tracing::error!(index = index.0, %error, "reply not encoded"));

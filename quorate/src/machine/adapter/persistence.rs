@@ -15,7 +15,6 @@ use super::Adapter;
 use crate::machine::checkpoint::{Checkpoint, Content};
 use crate::machine::error::MachineError;
 use crate::machine::executor::MachineKind;
-use crate::machine::format::Format;
 use crate::machine::metadata;
 use crate::machine::sessions::Sessions;
 use crate::machine::tables::{self, Header, SavedBy};
@@ -44,7 +43,7 @@ impl Adapter {
     fn check_unchanged(&self, saved: SavedBy) -> Result<(), MachineError> {
         // The fingerprint may only depend on the order of a set, which does no harm to a single node. A format of the
         // program has no exact hash, and passes.
-        let exact_hash = || Some(self.executor.copy()?.save(Format::Second, &mut std::io::sink()).ok()??.hash);
+        let exact_hash = || Some(self.executor.copy()?.save(&mut std::io::sink()).ok()??.hash);
         let is_same = || saved.fingerprint == self.state_hash.last() || exact_hash() == saved.exact_hash;
         if saved.version != self.executor.version() || (saved.shape == self.executor.shape() && is_same()) {
             return Ok(());
@@ -56,7 +55,7 @@ impl Adapter {
         if header.kind() != self.kind {
             return Err(MachineError::OtherKind { kind: header.kind().description() });
         }
-        self.check_version(header.index(), Format::unpack(header.version).1)
+        self.check_version(header.index(), header.version())
     }
 
     fn restore_stream(&mut self, header: &Header) -> Result<(), MachineError> {
@@ -85,7 +84,7 @@ impl Adapter {
 
     fn continue_from(&mut self, header: Header, sessions: &dyn Tables) -> Result<(), MachineError> {
         self.sessions = Sessions::load(sessions)?;
-        self.progress.version.store(header.version, Ordering::Release);
+        self.progress.version.store(header.version(), Ordering::Release);
         (self.index_offset, self.applied) = (header.extension.index_offset, header.into_applied());
         self.progress.log_time_ms.store(self.applied.log_time.millis, Ordering::Release);
         Ok(())
@@ -96,8 +95,7 @@ impl Adapter {
         let mut batch = TableBatch::default();
         self.executor.take_changes(&mut batch);
         self.sessions.take_changes(&mut batch)?;
-        let version = self.progress.version.load(Ordering::Acquire);
-        Ok((Header::new(&self.applied, version, self.kind, self.index_offset), batch))
+        Ok((Header::new(&self.applied, self.progress.version(), self.kind, self.index_offset), batch))
     }
 
     pub(super) fn end_batch(&mut self) -> Result<(), StoreError> {

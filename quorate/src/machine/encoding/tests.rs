@@ -119,37 +119,35 @@ pub(crate) fn samples(count: u64) -> Vec<Sample> {
 }
 
 #[test]
-fn every_value_is_decoded_unchanged_and_takes_the_second_format_only_if_the_first_would_change_it() {
-    let mut changed_by_first = 0;
+fn every_value_is_decoded_unchanged() {
     for value in samples(10_000) {
-        let [first, second] = [Format::First, Format::Second].map(|format| encode(&value, format).unwrap());
-        assert_eq!([&decode::<Sample>(&first).unwrap(), &read(&mut &second[..]).unwrap()], [&value; 2]);
-        let is_kept = decode::<Sample>(&rmp_serde::to_vec_named(&value).unwrap()).is_ok_and(|it| it == value);
-        assert_eq!(format_of(&first) == Format::First, is_kept, "{value:?}");
-        changed_by_first += u32::from(!is_kept);
+        let bytes = encode(&value).unwrap();
+        assert_eq!([&decode::<Sample>(&bytes).unwrap(), &read(&mut &bytes[..]).unwrap()], [&value; 2]);
     }
-    assert!(changed_by_first > 1000, "{changed_by_first}");
+}
+
+#[test]
+fn a_record_of_an_entry_in_the_first_format_loses_what_message_pack_loses() {
+    let stored = |format| decode::<Option<Option<u8>>>(&encode_record(&Some(None::<u8>), format).unwrap()).unwrap();
+    assert_eq!([Format::First, Format::Second].map(stored), [None, Some(None)]);
 }
 
 #[test]
 fn the_extremes_of_numbers_keep_their_bits() {
     let value = ([i128::MIN, i128::MAX, i128::from(i64::MIN) - 1], [127, 128, 1 << 64, u128::MAX], -0.0_f64, f32::NAN);
-    let decoded: ([i128; 3], [u128; 4], f64, f32) = decode(&encode(&value, Format::Second).unwrap()).unwrap();
+    let decoded: ([i128; 3], [u128; 4], f64, f32) = decode(&encode(&value).unwrap()).unwrap();
     assert_eq!(format!("{decoded:?}"), format!("{value:?}"));
 }
 
 #[test]
 fn the_bytes_of_the_second_format_do_not_change() {
     let value = (Some(None::<u8>), 5, 300, -2, true, Ok::<_, ()>(()));
-    assert_eq!(
-        encode(&value, Format::Second).unwrap(),
-        b"\xc1\x8b\x82\x81\x05\x85\xac\x02\x86\x01\x84\x8c\x89\x02Ok\x80\x8d\x8d"
-    );
+    assert_eq!(encode(&value).unwrap(), b"\xc1\x8b\x82\x81\x05\x85\xac\x02\x86\x01\x84\x8c\x89\x02Ok\x80\x8d\x8d");
 }
 
 #[test]
 fn a_truncated_value_is_an_error() {
-    let bytes = encode(&samples(30), Format::Second).unwrap();
+    let bytes = encode(&samples(30)).unwrap();
     assert!((0..bytes.len()).all(|length| decode::<Vec<Sample>>(&bytes[..length]).is_err()));
 }
 
@@ -161,8 +159,8 @@ fn another_build_can_add_widen_and_reorder_fields_and_make_them_optional() {
     }
     let (old, new) =
         (Old { count: 200, name: "a".into() }, New { name: Some("a".into()), count: 200, added: Vec::new() });
-    assert_eq!(decode::<New>(&encode(&old, Format::Second).unwrap()).unwrap(), new);
-    assert_eq!(decode::<Old>(&encode(&New { added: samples(100), ..new }, Format::Second).unwrap()).unwrap(), old);
+    assert_eq!(decode::<New>(&encode(&old).unwrap()).unwrap(), new);
+    assert_eq!(decode::<Old>(&encode(&New { added: samples(100), ..new }).unwrap()).unwrap(), old);
 }
 
 #[test]
@@ -173,12 +171,10 @@ fn a_command_that_is_too_deep_or_is_decoded_as_another_is_rejected() {
         enum Command { Add { number: u8 }, AddTimes { number: u8, times: u8 }, Short(u32), Long(u64) }
     }
     let nested = |levels| (0..levels).fold(Deep::Leaf, |inner, _| Deep::Around(inner.into()));
-    for format in [Format::First, Format::Second] {
-        encode_command(&nested(COMMAND_DEPTH_MAX), format).unwrap();
-        assert!(encode_command(&nested(COMMAND_DEPTH_MAX + 1), format).unwrap_err().to_string().contains("nested"));
-        encode_command(&Command::Add { number: 2 }, format).unwrap();
-        encode_command(&Command::AddTimes { number: 2, times: 10 }, format).unwrap_err();
-        encode_command(&Command::Long(5), format).unwrap_err();
-        encode_command(&Unreadable::WIDE, format).unwrap_err();
-    }
+    encode_command(&nested(COMMAND_DEPTH_MAX)).unwrap();
+    assert!(encode_command(&nested(COMMAND_DEPTH_MAX + 1)).unwrap_err().to_string().contains("nested"));
+    encode_command(&Command::Add { number: 2 }).unwrap();
+    encode_command(&Command::AddTimes { number: 2, times: 10 }).unwrap_err();
+    encode_command(&Command::Long(5)).unwrap_err();
+    encode_command(&Unreadable::WIDE).unwrap_err();
 }

@@ -4,10 +4,10 @@ use super::*;
 
 /// Returns a batch of keys and commands, with this number in a node's session.
 pub(super) fn batch<C: Serialize + DeserializeOwned>(number: u64, commands: &[(&str, C)]) -> Envelope {
-    let encoded = Vec::from_iter(commands.iter().map(|(_, it)| encoding::encode(it, Format::Second).unwrap()));
+    let encoded = Vec::from_iter(commands.iter().map(|(_, it)| encoding::encode(it).unwrap()));
     let commands = commands.iter().zip(&encoded).map(|((key, _), encoded)| BatchedCommand { version: 1, key, encoded });
-    let command = CommandBatch { key_ttl_ms: 0, commands: commands.collect() }.encode();
-    Envelope { version: Format::Second.pack(0), session: SessionId::Process(7), number, command, ..keyed("", &()) }
+    let command = CommandBatch { format: Format::default(), key_ttl_ms: 0, commands: commands.collect() }.encode();
+    Envelope { version: Format::LATEST_MARK, session: SessionId::Process(7), number, command, ..keyed("", &()) }
 }
 
 fn replies<const N: usize>(node: &mut Node, number: u64, commands: [(&str, &str); N]) -> Vec<String> {
@@ -44,20 +44,4 @@ fn a_node_halts_before_the_whole_batch_if_it_cannot_decode_one_command() {
     let error = node.try_apply(payload(&batch(1, &[("", Some("a".to_owned())), ("", None)]))).unwrap_err();
     assert!(matches!(error, MachineError::UnknownCommand { .. }), "{error}");
     assert_eq!(node.text().unwrap(), "");
-}
-
-#[test]
-fn the_tables_keep_the_first_format_until_the_first_batch() {
-    let tables = Arc::default();
-    let mut node = open(&tables);
-    let stored_version = |node: &mut Node| {
-        node.adapter.flush().unwrap();
-        tables::Header::read(&*tables).unwrap().unwrap().version
-    };
-    node.set("a");
-    assert_eq!(stored_version(&mut node), 1);
-    replies(&mut node, 1, [("", "b")]);
-    node.set("c");
-    assert!(stored_version(&mut node) > Format::VERSION_MAX);
-    assert_eq!(open(&tables).adapter.progress().format(), Format::Second);
 }

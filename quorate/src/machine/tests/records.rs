@@ -42,7 +42,7 @@ fn a_command_sees_the_stored_records_and_the_changes_of_its_batch() {
             model.remove(key.as_bytes());
             model.extend(value.map(|value| (key.clone().into_bytes(), value)));
             let listed = model.range(key.into_bytes()..).filter(|(key, _)| key.starts_with(b"1")).take(3);
-            let expected = rmp_serde::to_vec_named(&Vec::from_iter(listed)).unwrap();
+            let expected = encoding::encode(&Vec::from_iter(listed.map(|(key, value)| (key.clone(), *value)))).unwrap();
             assert_eq!(Outcome::decode(reply), Outcome::Executed(Some(expected.into())));
         }
     }

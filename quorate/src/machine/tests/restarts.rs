@@ -36,7 +36,7 @@ fn the_initial_state_survives_a_crash() {
 }
 
 #[test]
-fn a_large_state_is_restored_unchanged_whatever_the_format_of_its_cluster() {
+fn a_large_state_is_restored_unchanged() {
     let (tables, mut expected) = (Arc::default(), List::<Sample>(samples(60_000)));
     let mut node = try_open(expected.clone(), &tables).unwrap();
     assert!(record_count(&tables, tables::STATE) > 6, "the state has over 4 MiB");
@@ -151,8 +151,7 @@ fn blank_tables_in_a_used_directory_need_its_first_initial_state() {
     let directory = tempfile::tempdir().unwrap();
     let open = |number| {
         let (tables, directory) = (Arc::new(MemoryTables::default()), Some(directory.path()));
-        let environment =
-            Environment { tables, directory, folder: "".as_ref(), founders: &members(0), format: Format::Second };
+        let environment = Environment { tables, directory, folder: "".as_ref(), founders: &members(0) };
         Adapter::open(Reader::new(List::<u32>(vec![number])), environment).err()
     };
     assert!(matches!([1000, 0, 1000].map(open), [None, Some(MachineError::OtherInitialState), None]));
