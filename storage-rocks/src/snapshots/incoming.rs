@@ -7,7 +7,7 @@
 //! ```
 //!
 //! After a restart only complete files with the right checksum are kept: a power failure may leave the last file with
-//! its length but not its bytes.
+//! its length but not its bytes. The kept files are written again, because their syncs may have failed or never run.
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -56,7 +56,7 @@ impl Incoming {
         }
         self.partial = None;
         let offset = match manifest::load(&self.path) {
-            Ok(current) if current == *manifest => self.resume(manifest)?,
+            Ok(current) if current == *manifest => self.resume(manifest).inspect_err(|_| files::discard(&self.path))?,
             _ => {
                 self.start(manifest).inspect_err(|_| files::discard(&self.path))?;
                 0
@@ -92,6 +92,10 @@ impl Incoming {
         for file in &manifest.files[kept..] {
             files::remove(&self.path.join(&file.name))?;
         }
+        for file in manifest.files[..kept].iter().filter(|file| file.bytes > 0) {
+            let path = self.path.join(&file.name);
+            write_again(&path).map_err(StorageError::io("write", &path))?;
+        }
         Ok(manifest.files[..kept].iter().map(|file| file.bytes).sum())
     }
 
@@ -126,9 +130,9 @@ impl Incoming {
         for file in manifest.files.iter().filter(|file| file.bytes == 0) {
             files::write_synced(&self.path.join(&file.name), &[])?;
         }
-        if let Some(partial) = &mut self.partial {
-            partial.syncs.finish()?;
-        }
+        // A failed sync is reported only once, so no later attempt may use these files.
+        let synced = self.partial.as_mut().map_or(Ok(()), |partial| partial.syncs.finish());
+        synced.inspect_err(|_| self.give_up())?;
         super::check_files(&self.path, manifest)
     }
 
@@ -173,4 +177,14 @@ fn write_at(path: &Path, offset: u64, bytes: &[u8]) -> io::Result<()> {
         _ => fs::OpenOptions::new().write(true).open(path)?,
     };
     file.write_all_at(bytes, offset)
+}
+
+/// Replaces a file by a synced copy. After a failed sync, Linux returns bytes from its cache that it never writes.
+fn write_again(path: &Path) -> io::Result<()> {
+    let mut original = fs::File::open(path)?;
+    fs::remove_file(path)?;
+    let mut copy = fs::File::create(path)?;
+    // Between two files, `io::copy` may share the original's blocks instead of writing its bytes.
+    io::copy(&mut original as &mut dyn io::Read, &mut copy)?;
+    copy.sync_all()
 }

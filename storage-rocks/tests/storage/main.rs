@@ -8,6 +8,7 @@ mod archive_power_loss;
 #[cfg(all(target_os = "linux", target_pointer_width = "64"))]
 mod copies;
 mod disk;
+mod failed_snapshot_sync;
 mod garbage;
 mod identity;
 mod inspect;
