@@ -63,6 +63,7 @@ mod read_mode;
 mod record;
 mod rejection;
 mod replicated_log;
+pub mod restore;
 pub mod session;
 mod snapshot;
 mod state_machine;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use consensus_api::{Ballot, ClusterId, Membership, StateMachine, StoreIdent, Tables};
+use consensus_api::{Ballot, ClusterId, Membership, StateMachine, StoreIdent, Tables, restore};
 use kv_core::certificates::Certificates;
 use kv_core::memory::Share;
 use kv_core::metrics::{Counts, CountsSource};
@@ -69,7 +69,7 @@ pub(super) fn open_machine(
     // Until the first entry is applied, a crash may have interrupted the bootstrap.
     if applied.position.ballot == Ballot::ZERO {
         let founders = applied.membership.map_or_else(|| Arc::new(founders.clone()), |members| members.latest);
-        machine.bootstrap_at(founders.clone(), restored_unix_us(&founders))?;
+        machine.bootstrap_at(founders.clone(), restore::time_of(&founders, runtime::time::since_epoch()))?;
     }
     machine.on_new_revision(Box::new(revisions.announcer()));
     machine.limit_recent_changes(config.memory.bytes(Share::RecentChanges));
@@ -109,13 +109,4 @@ fn counts(node: &Node, store: Arc<impl NodeStore>, transport: Arc<QuicTransport>
         dropped_log_lines: telemetry::dropped_lines(),
         ..Counts::default()
     })
-}
-
-/// Returns the time at which a cluster was restored, on which its founders agree. Each founder has restored the backup to
-/// a new store, whose id has the time. Only `recover` keeps a store, and it has one founder.
-fn restored_unix_us(founders: &Membership) -> u64 {
-    if founders.members.len() == 1 {
-        return std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros().try_into().unwrap_or(0);
-    }
-    founders.members.values().map(|founder| founder.store.unix_us()).max().unwrap_or(0)
 }

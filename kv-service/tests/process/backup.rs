@@ -4,9 +4,9 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use consensus_api::restore::NUMBERS_SKIPPED;
 use kv_client::HttpClient;
 use kv_client::protocol::{Consistency, ErrorCode};
-use kv_machine::RESTORED_REVISIONS_SKIPPED;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -71,7 +71,7 @@ async fn a_backup_is_restored_with_the_other_engine_and_back(first: &'static str
     check_keys(&middle, &expected).await;
     let again = middle.http_client(&[2]).put("key 0", "value 0").await.unwrap();
     assert_eq!(again.version, rewritten.version + 1);
-    assert!(again.revision > rewritten.revision + RESTORED_REVISIONS_SKIPPED);
+    assert!(again.revision > rewritten.revision + NUMBERS_SKIPPED);
     middle.http_client(&[3]).put("new", "one").await.unwrap();
     expected.push(("new".into(), "one".into()));
     middle.assert_same_tables().await;

@@ -3,9 +3,10 @@
 use std::process::Command;
 use std::sync::Arc;
 
+use consensus_api::restore::NUMBERS_SKIPPED;
 use consensus_api::{Ballot, Entry, LogIndex, LogStore, NodeId, Payload, Store, Write};
 use kv_client::Expect;
-use kv_machine::{RESTORED_REVISIONS_SKIPPED, read_applied, schema};
+use kv_machine::{read_applied, schema};
 use power_loss::UnsyncedData;
 use storage_rocks::{MEMORY_BYTES_DEFAULT, RocksStore, StoreOptions};
 
@@ -57,7 +58,7 @@ async fn a_follower_keeps_every_write_and_the_old_majority_stops_when_it_returns
     cluster.leader_of(&[2]).await;
     assert_eq!(value(&cluster, 2, "lock").await, None);
     let written = cluster.http_client(&[2]).append("k", ",new".into()).await.unwrap();
-    assert!(written.revision > last.revision + RESTORED_REVISIONS_SKIPPED);
+    assert!(written.revision > last.revision + NUMBERS_SKIPPED);
 
     [1, 3].into_iter().for_each(|id| run_without_peers(&mut cluster, id));
     for id in [1, 3] {

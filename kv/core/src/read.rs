@@ -142,6 +142,11 @@ impl Reader {
         self.backend.kv.revision()
     }
 
+    /// Returns the revision at which this cluster has continued after a restore or a recovery, or zero.
+    pub fn restored_at(&self) -> u64 {
+        self.backend.kv.restored_at()
+    }
+
     /// Returns the item of a key, or `None` if the key does not exist. Call [`Reader::barrier`] first for a
     /// linearizable read.
     ///

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use consensus_api::restore::fencing_token;
 use kv_api::mvcc::{Command, EventPage, EventQuery, Op, Reply};
 use kv_core::Service;
 use kv_core::auth::{Need, Principal};
@@ -20,7 +21,7 @@ pub(crate) type Slot = (OwnedSemaphorePermit, AccountPermit);
 pub(crate) struct NodeState {
     pub(crate) cluster_id: u64,
     pub(crate) member_id: u64,
-    /// The ballot's round. It grows with each election, including across engine switches.
+    /// The ballot's round. It grows with each election, including across engine switches and restores.
     pub(crate) term: u64,
 }
 
@@ -42,7 +43,7 @@ impl Store {
             // The cluster id is a 128-bit hash, and the cast keeps its lower half.
             cluster_id: identity.cluster_id.0 as u64,
             member_id: identity.node.0,
-            term: engine.ballot.round,
+            term: fencing_token(engine.ballot, self.service.read().restored_at()).round,
         }
     }
 

@@ -73,7 +73,7 @@ pub use kv_api::*;
 pub use mvcc::changes::{ChangePosition, Changes};
 pub use reader::KvReader;
 pub use reader::list::{EncodedBytes, ListLimits, Listed, Listing};
-pub use restore::{RESTORED_REVISIONS_SKIPPED, strip_cluster_state};
+pub use restore::strip_cluster_state;
 pub use salvage::{Salvaged, salvage, salvage_without_metadata};
 pub use sessions::accounts::ACCOUNT_REPLY_BYTES_MAX;
 pub use sessions::leases::{LEASE_KEY_BYTES_MAX, LEASE_KEYS_MAX, LEASES_MAX, LEASES_PER_USER_MAX, LeaseExpiry};

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{Endpoint, PATIENT, base64};
 use crate::backup::{restore, start_restored};
-use crate::cli::run;
+use crate::cli::{program, run};
 use crate::harness::{Cluster, poll_every, wait_for};
 use crate::raw_http::ask;
 
@@ -327,8 +327,37 @@ async fn quepaxa_names_a_leader_exactly_while_it_has_a_quorum() {
     assert_eq!(read_with_leader(node), 503);
 }
 
+async fn the_term_rises_through_restores_of_an_old_backup_and_through_a_recovery(engine: &'static str) {
+    let mut last = 0;
+    let mut check = async |cluster: &Cluster| {
+        wait_for("a put succeeds", async || cluster.etcd(1).put("k", "v").await.ok()).await;
+        let term: u64 = status(cluster.etcd(1))["raftTerm"].as_str().unwrap().parse().unwrap();
+        assert!(term > last, "term {term} follows term {last}");
+        last = term;
+    };
+    let mut lost = Cluster::start_with_etcd(engine, 1, &[]).await;
+    let file = lost.directory.path().join("backup");
+    lost.output_of(&format!("snapshot save {}", file.display()));
+    lost.switch_to_era(1, &[1]).await;
+    lost.wait_for_era(1).await;
+    check(&lost).await;
+    lost.kill(1);
+
+    run(program(lost.directory.path()).arg("recover").arg(lost.data_dir(1)).arg("--confirm")).ok();
+    lost.start_all().await;
+    check(&lost).await;
+    for _ in 0..2 {
+        let mut restored = Cluster::new(engine, 1, &[]);
+        restored.enable_etcd();
+        restore(&file, &restored.data_dir(1), engine, 1).ok();
+        restored.start_all().await;
+        check(&restored).await;
+    }
+}
+
 tests!(
     each_engine: [
+        the_term_rises_through_restores_of_an_old_backup_and_through_a_recovery,
         a_backup_after_a_compaction_and_a_defragmentation_lacks_the_deleted_values,
         an_idle_node_frees_the_space_of_compacted_values,
         an_alarm_holds_at_every_node_and_across_restarts_until_it_is_cleared,

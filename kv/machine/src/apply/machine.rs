@@ -33,7 +33,6 @@ use super::fast_path;
 use crate::auth::{AUTH_CHANGED_REPLY, AuthState, EntryContent};
 use crate::error::KvError;
 use crate::reader::KvReader;
-use crate::restore::restored_revision;
 use crate::sessions::{Sessions, session_store};
 use crate::state::history::leftovers::Leftovers;
 use crate::state::history::purge::Purge;
@@ -74,6 +73,7 @@ pub struct KvMachine {
     written_mvcc: Option<MvccState>,
     /// Whether the users differ from those in the tables.
     has_unwritten_auth: bool,
+    has_unwritten_restore: bool,
     /// The record of the last import, as the tables have it.
     import: Option<ImportRecord>,
     /// What the next write must delete first.
@@ -141,6 +141,7 @@ impl KvMachine {
             unwritten_bytes_max: UNWRITTEN_BYTES_MAX,
             recent_bytes_max: RECENT_BYTES_MAX,
             has_unwritten_auth: false,
+            has_unwritten_restore: false,
             on_new_revision: Box::new(|_| ()),
         })
     }
@@ -225,7 +226,8 @@ impl KvMachine {
                 // One write has the members and the revision, so a repeated call does not skip revisions again.
                 let mut state = self.store.write();
                 if self.applied.position.index > LogIndex::ZERO {
-                    state.revision = restored_revision(state.revision, unix_us);
+                    state.revision = consensus_api::restore::first_number(state.revision, unix_us);
+                    (state.restored_at, self.has_unwritten_restore) = (state.revision, true);
                 }
                 (self.applied.membership, state.membership) = (Some(initial.clone()), Some(initial));
             }

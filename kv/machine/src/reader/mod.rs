@@ -101,6 +101,11 @@ impl KvReader {
         self.store.summary(|summary| summary.revision)
     }
 
+    /// Returns the revision at which this cluster has continued after a restore or a recovery, or zero.
+    pub fn restored_at(&self) -> u64 {
+        self.store.summary(|summary| summary.restored_at)
+    }
+
     /// Returns the approximate memory use of the key index, in bytes.
     pub fn index_bytes(&self) -> usize {
         self.store.summary(|summary| summary.index_bytes)

@@ -44,7 +44,7 @@ use crate::error::KvError;
 use crate::tables::block::Footprint;
 use crate::tables::read;
 use crate::tables::record::{change_bytes, item_hash, length};
-use crate::tables::schema::{AUTH_KEY, HISTORY_KEY, MEMBERS_KEY, MVCC_KEY, PREVIOUS_KEY, Progress};
+use crate::tables::schema::{AUTH_KEY, HISTORY_KEY, MEMBERS_KEY, MVCC_KEY, PREVIOUS_KEY, Progress, RESTORED_KEY};
 
 /// How far the key index has been built.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,6 +126,8 @@ pub(crate) struct MvccState {
 #[derive(Debug)]
 pub(crate) struct State {
     pub(crate) revision: u64,
+    /// The revision at which this cluster has continued after a restore, or zero.
+    pub(crate) restored_at: u64,
     pub(crate) auth: Arc<AuthState>,
     pub(crate) log_time: LogTime,
     pub(crate) membership: Option<AppliedMembership>,
@@ -175,6 +177,7 @@ impl State {
         let start = read::meta(tables, HISTORY_KEY)?.unwrap_or(Segment { number: 1, ..Segment::default() });
         let mut state = State {
             revision: progress.revision,
+            restored_at: read::meta(tables, RESTORED_KEY)?.unwrap_or_default(),
             auth: Arc::new(read::meta(tables, AUTH_KEY)?.unwrap_or_default()),
             log_time: progress.log_time,
             membership: read::meta(tables, MEMBERS_KEY)?,

@@ -12,6 +12,7 @@ use crate::auth::AuthState;
 #[derive(Debug)]
 pub(crate) struct Summary<'a> {
     pub(crate) revision: u64,
+    pub(crate) restored_at: u64,
     pub(crate) key_count: usize,
     pub(crate) index_bytes: usize,
     pub(crate) items_bytes: u64,
@@ -28,6 +29,7 @@ impl Summary<'_> {
     pub(crate) fn of(state: &State) -> Summary<'_> {
         Summary {
             revision: state.revision,
+            restored_at: state.restored_at,
             key_count: state.key_count(),
             index_bytes: state.index_bytes(),
             items_bytes: state.items_bytes,
@@ -40,9 +42,21 @@ impl Summary<'_> {
     }
 
     pub(crate) fn copy_of(state: &State) -> Summary<'static> {
-        let Summary { revision, key_count, index_bytes, items_bytes, blocks_bytes, history, .. } = Summary::of(state);
+        let Summary { revision, restored_at, key_count, index_bytes, items_bytes, blocks_bytes, history, .. } =
+            Summary::of(state);
         let auth = Cow::Owned(state.auth.clone());
         let (membership, mvcc) = (state.membership.clone().map(Cow::Owned), state.mvcc.clone().map(Cow::Owned));
-        Summary { revision, key_count, index_bytes, items_bytes, blocks_bytes, history, auth, membership, mvcc }
+        Summary {
+            revision,
+            restored_at,
+            key_count,
+            index_bytes,
+            items_bytes,
+            blocks_bytes,
+            history,
+            auth,
+            membership,
+            mvcc,
+        }
     }
 }

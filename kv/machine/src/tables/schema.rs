@@ -8,6 +8,7 @@
 //!             "members"           →  membership
 //!             "duplicates"        →  the hedged commands that have taken effect, if any
 //!             "auth"              →  users and roles, once there have been any
+//!             "restored-at"       →  the revision at which a restored cluster has continued
 //!             "mvcc"              →  last compaction, URLs and alarms, from the first mvcc command on
 //!             "import"          →  the progress of the last import, if any (see `import`)
 //!             "local/position"    →  index and ballot of the last applied entry
@@ -46,6 +47,8 @@ pub const MEMBERS_KEY: &[u8] = b"members";
 pub const DUPLICATES_KEY: &[u8] = b"duplicate-filter";
 /// Holds an [`AuthState`](crate::AuthState).
 pub const AUTH_KEY: &[u8] = b"auth";
+/// The key of the revision at which a restored cluster has continued. Other clusters have no such record.
+pub const RESTORED_KEY: &[u8] = b"restored-at";
 /// Holds a [`consensus_api::LogId`].
 pub const POSITION_KEY: &[u8] = b"local/position";
 /// Holds the start of the change log.

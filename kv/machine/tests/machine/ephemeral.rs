@@ -1,9 +1,10 @@
 //! Ephemeral keys, which a session owns.
 
 use consensus_api::StateMachine;
+use consensus_api::restore::NUMBERS_SKIPPED;
 use kv_machine::{
-    Change, Changes, Command, Expect, Item, KeyRange, Operation, RESTORED_REVISIONS_SKIPPED, Reply, Request,
-    SESSION_KEYS_MAX, ScanLimits, SessionLimit, Txn,
+    Change, Changes, Command, Expect, Item, KeyRange, Operation, Reply, Request, SESSION_KEYS_MAX, ScanLimits,
+    SessionLimit, Txn,
 };
 
 use crate::test_kv::{TestKv, append, data, id, item, open, put, tag, unconditional};
@@ -184,7 +185,7 @@ fn a_restore_ends_all_sessions_and_deletes_their_keys() {
     kv.request(tag(2, 1, 0), ephemeral("b", "x"));
     let mut kv = kv.restore();
     assert_eq!((kv.item("a"), kv.item("b"), kv.value("stays")), (None, None, Some(data("x"))));
-    let last = RESTORED_REVISIONS_SKIPPED + 3;
+    let last = NUMBERS_SKIPPED + 3;
     assert_eq!((kv.machine.tick_interval(), kv.machine.revision()), (None, last + 2));
     assert_eq!(changes(&kv, last + 1), [removed("a", last + 1), removed("b", last + 2)]);
     assert_eq!(kv.keep_alive(1), Reply::SessionExpired);

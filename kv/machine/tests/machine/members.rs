@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use consensus_api::restore::NUMBERS_SKIPPED;
 use consensus_api::{
     AppliedMembership, Ballot, Entry, LogIndex, Membership, NodeId, Payload, RequestId, SnapshotStore, StateMachine,
     VOID_REPLY,
 };
-use kv_machine::{Changes, KeyRange, KvError, RESTORED_REVISIONS_SKIPPED, ScanLimits, strip_cluster_state};
+use kv_machine::{Changes, KeyRange, KvError, ScanLimits, strip_cluster_state};
 
 use crate::snapshots::transfer_snapshot;
 use crate::test_kv::{TestKv, entry, initial_members, membership, voters};
@@ -64,7 +65,7 @@ fn stripping_the_cluster_state_keeps_the_data_and_allows_another_bootstrap() {
         kv.tables.crash(0);
         let mut kv = kv.restart();
         assert_eq!(kv.machine.applied().unwrap().membership, Some(initial_members([4, 5])));
-        assert_eq!(kv.machine.revision(), RESTORED_REVISIONS_SKIPPED + 1);
+        assert_eq!(kv.machine.revision(), NUMBERS_SKIPPED + 1);
         kv.digest()
     };
     assert_eq!(digest_after_second_bootstrap(1), digest_after_second_bootstrap(7), "old ballots do not matter");
@@ -93,9 +94,9 @@ fn a_restored_cluster_refuses_to_watch_from_later_revisions_of_the_old_one() {
     kv.machine.bootstrap(voters([1])).unwrap();
     let changes =
         |kv: &TestKv, from: u64| kv.reader().changes(&KeyRange::prefix(""), from, ScanLimits::default()).unwrap();
-    for first_revision in [RESTORED_REVISIONS_SKIPPED + 2, RESTORED_REVISIONS_SKIPPED + 3] {
+    for first_revision in [NUMBERS_SKIPPED + 2, NUMBERS_SKIPPED + 3] {
         // The old cluster has gone on after the backup.
-        for from in [2, 102, RESTORED_REVISIONS_SKIPPED] {
+        for from in [2, 102, NUMBERS_SKIPPED] {
             assert!(matches!(changes(&kv, from), Changes::Compacted { .. }), "{from}");
         }
         let Changes::Page { changes: found, next, more: true, .. } = changes(&kv, 1) else { panic!("no page") };

@@ -22,7 +22,7 @@ use crate::state::store::Store;
 use crate::state::write_queue::Queue;
 use crate::tables::schema::{
     AUTH_KEY, DUPLICATES_KEY, HISTORY_KEY, MEMBERS_KEY, META, MVCC_KEY, POSITION_KEY, PREVIOUS_KEY, PROGRESS_KEY,
-    Progress,
+    Progress, RESTORED_KEY,
 };
 
 impl KvMachine {
@@ -132,6 +132,9 @@ impl KvMachine {
         }
         if std::mem::take(&mut self.has_unwritten_auth) {
             batch.put(META, AUTH_KEY, codec::encode(&state.auth)?);
+        }
+        if std::mem::take(&mut self.has_unwritten_restore) {
+            batch.put(META, RESTORED_KEY, codec::encode(&state.restored_at)?);
         }
         batch.put(META, HISTORY_KEY, codec::encode(&state.change_log.start())?);
         Ok(progress)

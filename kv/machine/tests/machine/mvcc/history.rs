@@ -1,6 +1,6 @@
 //! Older revisions, while the change log loses its oldest changes.
 
-use kv_machine::RESTORED_REVISIONS_SKIPPED;
+use consensus_api::restore::NUMBERS_SKIPPED;
 
 use super::*;
 
@@ -61,7 +61,7 @@ fn the_revisions_that_a_restore_skips_are_compacted() {
     let mut kv = TestKv::new();
     write(&mut kv, put("k", "1"));
     write(&mut kv, put("k", "2"));
-    let (mut kv, restored) = (kv.restore(), 3 + RESTORED_REVISIONS_SKIPPED);
+    let (mut kv, restored) = (kv.restore(), 3 + NUMBERS_SKIPPED);
     let compacted = Rejection::Compacted { first_revision: restored + 1 };
     for _ in 0..2 {
         assert_eq!([2, 3, restored].map(|at| pairs_at(&kv, at).unwrap()), ["k=1", "k=2", "k=2"]);
