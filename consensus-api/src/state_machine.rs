@@ -147,6 +147,12 @@ pub trait StateMachine: Send + 'static {
         0
     }
 
+    /// Returns a hash of this build's types, or zero. Replicas with different shapes do not compare their states either,
+    /// so the state machine must keep them from executing each other's commands.
+    fn shape(&self) -> u64 {
+        0
+    }
+
     /// Returns the last index that would survive a power loss now. The log is never trimmed beyond it.
     fn persisted(&self) -> Result<LogIndex, StoreError>;
 

@@ -16,7 +16,7 @@
 //! well, so that an idle cluster can be compared.
 //!
 //! A new [version](consensus_api::StateMachine::version) of a state machine may hash an equal state differently, so
-//! replicas with different versions compare only their entries.
+//! replicas with different versions or [shapes](consensus_api::StateMachine::shape) compare only their entries.
 //!
 //! **Who stops.** Each report also says up to which index a majority of the voters has agreed with its sender. A replica
 //! that differs from such a sender is *outvoted*: its data is wrong. If no majority agrees, for example because one of
@@ -58,6 +58,7 @@ pub(crate) struct HashReport {
     confirmed: LogIndex,
     /// The version of the sender's state machine.
     pub(crate) version: u32,
+    shape: u64,
 }
 
 /// No state has this index.
@@ -150,24 +151,25 @@ struct Comparison {
 pub(crate) struct ConsistencyCheck {
     node: NodeId,
     version: u32,
+    shape: u64,
     pub(crate) hashes: RecentHashes,
     members: BTreeMap<NodeId, Comparison>,
 }
 
 impl ConsistencyCheck {
-    /// Starts with the tables' current state. `version` is that of this node's state machine.
-    pub(crate) fn new(node: NodeId, version: u32, applied: AppliedHash) -> ConsistencyCheck {
-        ConsistencyCheck { node, version, hashes: RecentHashes::new(applied), members: BTreeMap::new() }
+    /// Starts with the tables' current state. The version and the shape are those of this node's state machine.
+    pub(crate) fn new(node: NodeId, (version, shape): (u32, u64), applied: AppliedHash) -> ConsistencyCheck {
+        ConsistencyCheck { node, version, shape, hashes: RecentHashes::new(applied), members: BTreeMap::new() }
     }
 
     /// Forgets all comparisons, because the tables were replaced and may have had another history.
     pub(crate) fn restart(&mut self, applied: AppliedHash) {
-        *self = ConsistencyCheck::new(self.node, self.version, applied);
+        *self = ConsistencyCheck::new(self.node, (self.version, self.shape), applied);
     }
 
     pub(crate) fn report(&self, membership: &Membership) -> HashReport {
         let hashes = self.hashes.0.iter().copied().collect();
-        HashReport { hashes, confirmed: self.confirmed(membership), version: self.version }
+        HashReport { hashes, confirmed: self.confirmed(membership), version: self.version, shape: self.shape }
     }
 
     /// Returns the highest index at which a majority of the voters has agreed with this replica.
@@ -190,7 +192,7 @@ impl ConsistencyCheck {
     ) -> Result<(), Divergence> {
         self.members.retain(|node, _| membership.is_voter(*node));
         let mut hashes = report.hashes.clone();
-        if report.version != self.version {
+        if (report.version, report.shape) != (self.version, self.shape) {
             // Only the entries are compared.
             hashes.iter_mut().for_each(|hash| hash.state_index = NO_STATE);
         }

@@ -193,7 +193,7 @@ pub fn start<E: Engine>(config: ReplicaConfig, parts: Parts) -> Result<Replica, 
 
     let transport = parts.transport.clone();
     let pending = Arc::new(Pending::new(node, boot, requests_max));
-    let version = parts.machine.version();
+    let (version, shape) = (parts.machine.version(), parts.machine.shape());
     let shared = SharedStatus { versions: Arc::new(Versions::new(version)), ..SharedStatus::of(&core, newest) };
     let rollbacks = RollbackCheck::new(boot, parts.log.is_synced().then(|| stored.last()));
     *shared.counters.stored.lock() = stored;
@@ -230,7 +230,7 @@ pub fn start<E: Engine>(config: ReplicaConfig, parts: Parts) -> Result<Replica, 
         unsynced: Default::default(),
         silence,
         snapshots,
-        consistency: ConsistencyCheck::new(node, version, (&applied).into()),
+        consistency: ConsistencyCheck::new(node, (version, shape), (&applied).into()),
         rollbacks,
         hashes_sent_at: MonoTime::default(),
         diagnostics_due: Default::default(),

@@ -28,10 +28,6 @@ impl Versions {
         Versions { own, reports: Mutex::default() }
     }
 
-    pub(crate) fn own(&self) -> u32 {
-        self.own
-    }
-
     pub(crate) fn on_report(&self, from: NodeId, version: u32, membership: &Membership, now: MonoTime) {
         let mut reports = self.reports.lock();
         // After an upgrade, the other members must report again. Otherwise, if node 1 goes back to the earlier build and

@@ -59,7 +59,7 @@ fn stopped(voters: u64, states: &[u64]) -> Vec<(u64, bool)> {
     let member = |id: u64| (NodeId(id), Member { address: id.to_string(), store: StoreId(id.into()), priority: 0 });
     let membership = Membership::of_voters((1..=voters).map(member));
     let ids = || (1..=states.len() as u64).map(NodeId);
-    let mut checks: BTreeMap<_, _> = ids().map(|id| (id, ConsistencyCheck::new(id, 0, hashes(8, 0, 0)))).collect();
+    let mut checks: BTreeMap<_, _> = ids().map(|id| (id, ConsistencyCheck::new(id, (0, 0), hashes(8, 0, 0)))).collect();
     let mut stopped = Vec::new();
     for round in 0..10 {
         if round == 2 {
@@ -90,4 +90,16 @@ fn without_a_majority_the_replicas_that_differ_from_the_leader_stop_undecided() 
     assert_eq!(stopped(3, &[0, 1]), [(2, false)], "node 3 is down");
     assert_eq!(stopped(3, &[0, 1, 2]), [(2, false), (3, false)]);
     assert_eq!(stopped(4, &[0, 0, 1, 1]), [(3, false), (4, false)]);
+}
+
+#[test]
+fn builds_with_another_version_or_shape_compare_no_states() {
+    let member = Member { address: String::new(), store: StoreId(1), priority: 0 };
+    let membership = Membership::of_voters([(NodeId(1), member)]);
+    let report = ConsistencyCheck::new(NodeId(1), (1, 7), hashes(8, 0, 0)).report(&membership);
+    let stops = |build| {
+        let mut check = ConsistencyCheck::new(NodeId(2), build, hashes(8, 0, 1));
+        check.on_report(NodeId(1), &report, &membership, None).is_err()
+    };
+    assert_eq!([(1, 7), (2, 7), (1, 8)].map(stops), [true, false, false]);
 }
