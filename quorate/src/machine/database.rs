@@ -23,6 +23,9 @@ pub trait Database: Send + 'static {
     fn metadata(&mut self) -> Result<Metadata, BoxError>;
 
     /// Makes every commit so far survive a power failure. The node trims its log only afterwards.
+    ///
+    /// Linux may drop the data of a failed sync, and report success for the next sync. So this method or an earlier
+    /// [`commit`](Self::commit) must fail after any failed sync, also one that the database has begun by itself.
     fn sync(&mut self) -> Result<(), BoxError>;
 
     /// Begins a snapshot of the state and the metadata as of the last commit. Commands wait for this call, so leave the

@@ -6,6 +6,7 @@ use std::io::Write;
 use std::path::Path;
 
 use consensus_api::{StoreError, codec};
+use tempfile::NamedTempFile;
 
 use super::error::MachineError;
 
@@ -23,8 +24,13 @@ pub(super) fn check(directory: &Path, version: u32, fingerprint: u64) -> Result<
         };
     }
     let bytes = codec::encode(&(version, fingerprint))?;
-    let written = File::create(&path).and_then(|mut file| file.write_all(&bytes).and_then(|()| file.sync_all()));
-    let synced = written.and_then(|()| File::open(directory)?.sync_all());
+    // The file gets its name only once it is synced. Otherwise the next start would trust a file whose sync has failed.
+    let synced = NamedTempFile::new_in(directory).and_then(|mut file| {
+        file.write_all(&bytes)?;
+        file.as_file().sync_all()?;
+        file.persist(&path)?;
+        File::open(directory)?.sync_all()
+    });
     Ok(synced
         .map_err(|error| StoreError::fatal(format!("cannot write {}: {error}; check the disk", path.display())))?)
 }

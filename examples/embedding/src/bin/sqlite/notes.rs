@@ -7,8 +7,13 @@ use std::path::{Path, PathBuf};
 use quorate::{BoxError, Context, Database, DatabaseStateMachine, Metadata, WriteSnapshot};
 use rusqlite::{Connection, MAIN_DB};
 
+/// The size of SQLite's write-ahead log above which a commit moves it into the database.
+const WAL_BYTES_MAX: u64 = 4 << 20;
+
 pub(crate) struct Notes {
     db: Connection,
+    /// The write-ahead log. Linux reports a failed write only to the descriptors that were open at that time.
+    wal: File,
     path: PathBuf,
 }
 
@@ -23,12 +28,19 @@ impl Notes {
     pub(crate) fn open(folder: &Path) -> Result<Notes, BoxError> {
         let path = folder.join("notes.db");
         let db = Connection::open(&path)?;
+        // SQLite ignores the errors of its automatic checkpoints, so `commit` runs them instead. The first checkpoint
+        // writes again what the last run may have failed to sync.
+        db.pragma_update(None, "journal_size_limit", WAL_BYTES_MAX)?;
         db.execute_batch(
-            "PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL; BEGIN;
+            "PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL; PRAGMA wal_autocheckpoint = 0;
+             PRAGMA wal_checkpoint(TRUNCATE); BEGIN;
              CREATE TABLE IF NOT EXISTS quorate (key BLOB PRIMARY KEY, value BLOB) WITHOUT ROWID;
              CREATE TABLE IF NOT EXISTS notes (id INTEGER PRIMARY KEY, text TEXT);",
         )?;
-        Ok(Notes { db, path })
+        let wal = File::open(path.with_extension("db-wal"))?;
+        // SQLite also ignores a failed sync of the folder.
+        File::open(folder)?.sync_all()?;
+        Ok(Notes { db, wal, path })
     }
 
     /// Returns the first value that a query finds, as text. A subquery cannot write.
@@ -68,7 +80,11 @@ impl DatabaseStateMachine for Notes {
     }
 
     fn fingerprint(&self) -> Result<Option<u64>, BoxError> {
-        Ok(Some(self.query("SELECT coalesce(sum(id * octet_length(text) % 65521), 0) FROM notes")?.parse()?))
+        // This is FNV-1a. The hashers of the standard library may change with the compiler.
+        let add = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+        let mut query = self.db.prepare_cached("SELECT id || quote(text) FROM notes ORDER BY id")?;
+        let mut rows = query.query_map((), |row| row.get::<_, String>(0))?;
+        Ok(Some(rows.try_fold(0xcbf2_9ce4_8422_2325, |hash, row| row.map(|row| row.bytes().fold(hash, add)))?))
     }
 }
 
@@ -81,7 +97,11 @@ impl Database for Notes {
                 None => self.db.prepare_cached("DELETE FROM quorate WHERE key = ?")?.execute([key])?,
             };
         }
-        Ok(self.db.execute_batch("COMMIT; BEGIN")?)
+        self.db.execute_batch("COMMIT")?;
+        if self.wal.metadata()?.len() > WAL_BYTES_MAX {
+            self.db.execute_batch("PRAGMA wal_checkpoint(PASSIVE)")?;
+        }
+        Ok(self.db.execute_batch("BEGIN")?)
     }
 
     fn metadata(&mut self) -> Result<Metadata, BoxError> {
@@ -90,7 +110,7 @@ impl Database for Notes {
     }
 
     fn sync(&mut self) -> Result<(), BoxError> {
-        Ok(File::open(self.path.with_extension("db-wal"))?.sync_all()?)
+        Ok(self.wal.sync_all()?)
     }
 
     fn snapshot(&mut self) -> Result<WriteSnapshot, BoxError> {
