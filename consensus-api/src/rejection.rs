@@ -156,9 +156,12 @@ pub enum Rejection {
         reason: String,
     },
     /// The cluster cannot remember another idempotency key until an older key has expired.
-    #[error("the cluster remembers its maximum of {limit} idempotency keys; retry later, and keep keys for less time")]
+    #[error(
+        "the cluster has room for only {limit} idempotency keys and their replies; retry later, and keep keys for less \
+         time, or make replies smaller"
+    )]
     TooManyKeys {
-        /// The maximum number of keys.
+        /// The maximum number of keys. It is lower if their replies are large.
         limit: u64,
     },
     /// The [`Permit`](crate::Permit) of the request has ended.

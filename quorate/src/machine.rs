@@ -11,6 +11,7 @@
 
 mod adapter;
 mod batch;
+mod build;
 mod checkpoint;
 mod database;
 mod empty_ranges;
@@ -25,6 +26,7 @@ mod in_memory;
 mod initial_state;
 mod metadata;
 mod on_disk;
+mod origin;
 mod own_database;
 mod reader;
 mod records;
@@ -43,8 +45,9 @@ use consensus_api::{LogIndex, LogTime, StoreError, Tables};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub(crate) use adapter::{Adapter, Environment, Progress};
-pub(crate) use batch::{BatchedCommand, CommandBatch};
+pub(crate) use adapter::{Adapter, Progress};
+pub(crate) use batch::{BatchedCommand, CommandBatch, Terms};
+pub(crate) use build::Build;
 pub use database::{Database, Metadata, WriteSnapshot};
 pub(crate) use envelope::{AGE_MAX, Envelope, Outcome, SessionId};
 pub use error::MachineError;
@@ -55,6 +58,7 @@ pub(crate) use format::Format;
 pub(crate) use full_snapshots::FullSnapshots;
 pub use in_memory::InMemoryStateMachine;
 pub use on_disk::{OnDisk, OnDiskStateMachine};
+pub(crate) use origin::Origin;
 pub use own_database::{DatabaseStateMachine, OwnDatabase};
 pub(crate) use reader::Reader;
 pub use records::Records;
@@ -71,11 +75,11 @@ pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Context {
-    /// The unique id of the command. It grows with each command, with gaps. It is the index that the command would have
-    /// if no commands shared an entry, so it may be ahead of the log.
+    /// The unique id of the command. It grows with each command, with gaps, and may be far ahead of the log. After a
+    /// restore it continues above every id of the lost cluster, provided that the clocks are roughly right.
     pub index: LogIndex,
     /// The time of the entry. Use it in place of a clock. It is not a date: it never decreases, and it stands still
-    /// while the cluster is down.
+    /// while the cluster is down. A restore returns it to the time of the backup, together with the state.
     pub log_time: LogTime,
     /// The highest [required version](InMemoryStateMachine::required_version) of all commands so far, including this
     /// command. A new build may change what an existing command does only if this has reached the build's version.

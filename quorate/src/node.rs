@@ -15,6 +15,7 @@ mod database_folder;
 #[cfg(feature = "rocksdb")]
 mod directory;
 mod error;
+mod founders;
 mod greeter;
 mod handle;
 mod join;
@@ -40,6 +41,7 @@ pub use handle::Node;
 pub use join::{JoinRequest, JoinTicket, ParseJoinError};
 pub use link::Network;
 pub use open::{InMemory, OpenStore};
+pub(crate) use proposer::EncodedCommand;
 #[cfg(feature = "quic")]
 pub use quic::{Security, successor_cluster};
 pub use startup::{Listening, Ready};

@@ -216,3 +216,20 @@ fn nothing_is_written_after_a_command_has_rolled_the_transaction_back() {
     assert!(notes.commit(&[(b"applied", Some(b"3"))]).is_err());
     assert!(notes.metadata().unwrap().is_empty());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn founders_that_begin_with_different_rows_do_not_start() {
+    use quorate::{Builder, Context, DatabaseStateMachine, NodeId, RAFT, StartError};
+
+    let network = quorate::transport::MemoryNetwork::default();
+    let start = |id, text: &'static str| {
+        let notes = OwnDatabase::new(move |folder| {
+            let (mut notes, context) = (Notes::open(folder)?, Context::new(Default::default(), Default::default(), 1));
+            notes.apply(notes::Command::Add(text.into()), context).map(|_| notes)
+        });
+        let builder = Builder::new(NodeId(id), RAFT, std::sync::Arc::new(network.connect(NodeId(id))));
+        builder.peers([(NodeId(1), "one:1"), (NodeId(2), "two:1")]).start(quorate::store::InMemory, notes)
+    };
+    let refused = tokio::try_join!(start(1, "a"), start(2, "b"));
+    assert!(matches!(refused, Err(StartError::OtherInitialState { .. })));
+}

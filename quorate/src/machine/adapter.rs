@@ -9,26 +9,28 @@ mod commands;
 mod persistence;
 
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{
     AppliedMembership, AppliedState, DigestTask, LogIndex, LogTime, Membership, Record, SharedEntry, StateMachine,
-    StoreError, Tables, WriteTask,
+    StoreError, Tables, WriteTask, restore,
 };
 use runtime::time::Instant;
 use sha2::{Digest, Sha256};
 
 use super::Machine;
 use super::batch::CommandBatch;
+use super::build::Build;
 use super::checkpoint::Checkpoints;
 use super::empty_ranges::EmptyRanges;
 use super::error::MachineError;
 use super::executor::{Executor, MachineKind};
 use super::format::Format;
 use super::full_snapshots::Demand;
+use super::origin::Origin;
 use super::reader::Reader;
 use super::sessions::Sessions;
 use super::state_hash::StateHash;
@@ -42,6 +44,10 @@ const BATCH_TIME_MAX: Duration = Duration::from_millis(5);
 pub(crate) struct Progress {
     log_time_ms: AtomicU64,
     version: AtomicU32,
+    keys_max: AtomicU32,
+    pub(crate) build: Build,
+    /// Set when the adapter begins.
+    pub(crate) origin: OnceLock<Origin>,
     pub(crate) empty_ranges: EmptyRanges,
     /// `None` unless the program owns a database.
     pub(crate) demand: Option<Arc<Demand>>,
@@ -56,17 +62,11 @@ impl Progress {
     pub(crate) fn version(&self) -> u32 {
         self.version.load(Ordering::Acquire).max(1)
     }
-}
 
-/// Where a state machine starts.
-pub(crate) struct Environment<'a> {
-    pub(crate) tables: Arc<dyn Tables>,
-    /// The store's directory, if it has one.
-    pub(crate) directory: Option<&'a Path>,
-    /// The folder for the program's database. It is unused if there is none.
-    pub(crate) folder: &'a Path,
-    /// The members if the tables are blank.
-    pub(crate) founders: &'a Membership,
+    /// Returns the number of idempotency keys at which this node's memory is full.
+    pub(crate) fn keys_max(&self) -> u32 {
+        self.keys_max.load(Ordering::Acquire)
+    }
 }
 
 /// A [`StateMachine`] that runs a [`Machine`], and stores it in a store's tables. Its methods may block.
@@ -87,14 +87,20 @@ pub(crate) struct Adapter {
 }
 
 impl Adapter {
-    /// Restores `machine` from the tables. If they are blank, saves it there as the initial state.
-    pub(crate) fn open<M: Machine>(machine: Reader<M>, environment: Environment<'_>) -> Result<Adapter, MachineError> {
-        let Environment { tables, directory, folder, founders } = environment;
+    /// Restores `machine` from the tables, unless they are blank, and does not change them. `folder` is for the
+    /// program's database, if it has one. Call [`begin`](Self::begin) next.
+    pub(crate) fn open<M: Machine>(
+        machine: Reader<M>,
+        tables: Arc<dyn Tables>,
+        folder: &Path,
+    ) -> Result<Adapter, MachineError> {
+        let empty_ranges = EmptyRanges::default();
+        let tables = empty_ranges.over(tables);
+        let executor = M::executor(machine, tables.clone(), folder).map_err(MachineError::Database)?;
         let demand = (M::KIND == MachineKind::OwnDatabase).then(Arc::default);
-        let progress = Arc::new(Progress { demand, ..Progress::default() });
-        let tables = progress.empty_ranges.over(tables);
+        let progress = Arc::new(Progress { build: executor.build(), empty_ranges, demand, ..Progress::default() });
         let mut adapter = Adapter {
-            executor: M::executor(machine, tables.clone(), folder).map_err(MachineError::Database)?,
+            executor,
             kind: M::KIND,
             applied: AppliedState::default(),
             progress,
@@ -106,17 +112,37 @@ impl Adapter {
             tables,
         };
         assert!((1..=Format::VERSION_MAX).contains(&adapter.version()), "a version is at least 1, and below 2^31");
-        adapter.load()?;
-        if adapter.applied.membership.is_none() {
-            if let Some(directory) = directory.filter(|_| adapter.applied.position.index == LogIndex::ZERO) {
-                super::initial_state::check(directory, adapter.version(), adapter.state_hash.last())?;
+        adapter.load().map(|()| adapter)
+    }
+
+    /// Returns what a cluster would begin with, or `None` if the state belongs to a cluster.
+    pub(crate) fn new_origin(&self) -> Option<Origin> {
+        let origin = Origin { build: self.progress.build, fingerprint: self.state_hash.last(), restored_at: 0 };
+        self.applied.membership.is_none().then_some(origin)
+    }
+
+    /// Records this build in the tables. A state that belongs to no cluster is saved as the initial state of `founders`.
+    /// `directory` is that of the store, if it has one.
+    pub(crate) fn begin(mut self, directory: Option<&Path>, founders: &Membership) -> Result<Adapter, MachineError> {
+        if let Some(mut origin) = self.new_origin() {
+            // Only a backup has a state without members.
+            if Header::read(&*self.tables)?.is_some() {
+                let index = self.applied.position.index.0;
+                let unix_us = restore::time_of(founders, runtime::time::since_epoch());
+                origin.restored_at = restore::first_number(index + self.index_offset, unix_us);
+                self.index_offset = origin.restored_at - index;
+            } else if let Some(directory) = directory {
+                super::initial_state::check(directory, self.version(), origin.fingerprint)?;
             }
-            (adapter.applied.membership, adapter.saved) =
+            origin.write(&*self.tables)?;
+            (self.applied.membership, self.saved) =
                 (Some(AppliedMembership::initial(Arc::new(founders.clone()))), None);
-            adapter.end_batch()?;
-            adapter.flush()?;
+            self.end_batch()?;
+            self.flush()?;
         }
-        Ok(adapter)
+        let origin = Origin::read(&*self.tables)?;
+        self.progress.origin.get_or_init(|| origin);
+        self.progress.build.record(&*self.tables).map(|()| self)
     }
 
     pub(crate) fn progress(&self) -> &Arc<Progress> {
@@ -129,7 +155,7 @@ impl Adapter {
     }
 
     fn check_version(&self, index: LogIndex, required: u32) -> Result<(), MachineError> {
-        let supported = self.executor.version();
+        let supported = self.progress.build.version;
         if required > supported { Err(MachineError::TooNew { index, required, supported }) } else { Ok(()) }
     }
 
@@ -153,7 +179,11 @@ impl StateMachine for Adapter {
     }
 
     fn version(&self) -> u32 {
-        self.executor.version()
+        self.progress.build.version
+    }
+
+    fn shape(&self) -> u64 {
+        self.progress.build.checksum([])
     }
 
     fn persisted(&self) -> Result<LogIndex, StoreError> {
@@ -222,6 +252,7 @@ impl StateMachine for Adapter {
     fn reload(&mut self) -> Result<AppliedState, StoreError> {
         // Blank tables leave the applied state unchanged, and the replica reports that it differs from the snapshot.
         self.load()?;
+        self.progress.build.record(&*self.tables)?;
         self.applied()
     }
 

@@ -1,20 +1,22 @@
 //! Commands that share an entry, and their outcomes.
 //!
-//! In the second [format](super::format), the command of an [`Envelope`] is a batch. The batch has one number in its
+//! From the second [format](super::format) on, the command of an [`Envelope`] is a batch. The batch has one number in its
 //! node's session, which keeps all outcomes as one reply. A command with an idempotency key also has a session of its own.
 //!
 //! ```text
-//!   batch      the keys' time to live u64 · for each command: version u32 · key · command
+//!   batch      the keys' time to live u64 · terms · for each command: version u32 · key · command
+//!   terms      from the third format on: keys_max u32 · the proposer's version u32 · checksum u64
 //!   outcomes   for each command: kind u8 · reply              numbers are little endian, and bytes follow their length u32
 //! ```
 //!
 //! The [codec](consensus_api::codec) would copy each command, and would limit the size of all replies together.
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{Buf, BufMut, Bytes, TryGetError};
 use consensus_api::Data;
 
 use super::envelope::{Envelope, Outcome, SessionId};
 use super::format::Format;
+use super::sessions::KEYS_MAX;
 
 /// The bytes that a command adds to a batch, beyond its key and its encoding.
 const COMMAND_HEADER_BYTES: usize = 12;
@@ -34,10 +36,39 @@ impl BatchedCommand<'_> {
     }
 }
 
+/// What only the proposer of a batch knows. Every node takes it from the entry, and so decides alike.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Terms {
+    /// The number of idempotency keys at which a new key is refused; see [`sessions`](super::sessions).
+    pub(crate) keys_max: u32,
+    /// The version of the proposer's build, or zero if it is unknown.
+    pub(crate) version: u32,
+    /// The [checksum](super::Build::checksum) of the proposer's types and commands.
+    pub(crate) checksum: u64,
+}
+
+impl Default for Terms {
+    /// Returns the terms of the formats that state none.
+    fn default() -> Terms {
+        Terms { keys_max: KEYS_MAX as u32, version: 0, checksum: 0 }
+    }
+}
+
+impl Terms {
+    fn get(from: &mut &[u8]) -> Result<Terms, TryGetError> {
+        Ok(Terms {
+            keys_max: from.try_get_u32_le()?,
+            version: from.try_get_u32_le()?,
+            checksum: from.try_get_u64_le()?,
+        })
+    }
+}
+
 /// The commands of an entry.
 pub(crate) struct CommandBatch<'a> {
     pub(crate) format: Format,
     pub(crate) key_ttl_ms: u64,
+    pub(crate) terms: Terms,
     pub(crate) commands: Vec<BatchedCommand<'a>>,
 }
 
@@ -55,9 +86,14 @@ fn get_bytes<'a>(from: &mut &'a [u8]) -> Option<&'a [u8]> {
 
 impl CommandBatch<'_> {
     pub(crate) fn encode(&self) -> Data {
-        let mut bytes =
-            Vec::with_capacity(size_of::<u64>() + self.commands.iter().map(BatchedCommand::size_bytes).sum::<usize>());
+        let commands_bytes = self.commands.iter().map(BatchedCommand::size_bytes).sum::<usize>();
+        let mut bytes = Vec::with_capacity(size_of::<u64>() + size_of::<Terms>() + commands_bytes);
         bytes.put_u64_le(self.key_ttl_ms);
+        if self.format >= Format::Third {
+            bytes.put_u32_le(self.terms.keys_max);
+            bytes.put_u32_le(self.terms.version);
+            bytes.put_u64_le(self.terms.checksum);
+        }
         for command in &self.commands {
             bytes.put_u32_le(command.version);
             put_bytes(&mut bytes, command.key.as_bytes());
@@ -66,21 +102,27 @@ impl CommandBatch<'_> {
         bytes.into()
     }
 
-    /// Returns the commands of an envelope in either format, or `None` if it is invalid.
+    /// Returns the commands of an envelope in any format, or `None` if it is invalid.
     pub(crate) fn of(envelope: &Envelope) -> Option<CommandBatch<'_>> {
         let mut rest = &envelope.command.0[..];
         let format = Format::of(envelope.version);
         if format == Format::First {
             let commands = vec![BatchedCommand { version: envelope.version, key: "", encoded: rest }];
-            return Some(CommandBatch { format, key_ttl_ms: 0, commands });
+            return Some(CommandBatch { format, key_ttl_ms: 0, terms: Terms::default(), commands });
         }
         let (key_ttl_ms, mut commands) = (rest.try_get_u64_le().ok()?, Vec::new());
+        let terms = if format >= Format::Third { Terms::get(&mut rest).ok()? } else { Terms::default() };
         while !rest.is_empty() {
             let (version, key) = (rest.try_get_u32_le().ok()?, get_bytes(&mut rest)?);
             let key = if key.is_empty() { "" } else { str::from_utf8(key).ok()? };
             commands.push(BatchedCommand { version, key, encoded: get_bytes(&mut rest)? });
         }
-        matches!(envelope.session, SessionId::Process(_)).then_some(CommandBatch { format, key_ttl_ms, commands })
+        matches!(envelope.session, SessionId::Process(_)).then_some(CommandBatch {
+            format,
+            key_ttl_ms,
+            terms,
+            commands,
+        })
     }
 }
 

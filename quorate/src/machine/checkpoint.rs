@@ -22,8 +22,8 @@ pub(super) struct Checkpoint {
 /// What becomes the stream of a checkpoint.
 pub(super) enum Content {
     Nothing,
-    /// A state in memory, with the version and the shape that it has in this build.
-    State(Box<dyn StateCopy>, (u32, u64)),
+    /// A state in memory, with the version of this build.
+    State(Box<dyn StateCopy>, u32),
     Database(WriteSnapshot, Arc<Demand>),
 }
 
@@ -42,10 +42,10 @@ impl Checkpoint {
                 }
                 written => written?,
             },
-            Content::State(state, (version, shape)) => {
+            Content::State(state, version) => {
                 let fingerprint = state.fingerprint().map_err(MachineError::Save)?;
                 let (stream, exact_hash) = write_state(tables, previous, &mut batch, state)?;
-                header.extension.saved_by = Some(SavedBy { version, shape, fingerprint, exact_hash });
+                header.extension.saved_by = Some(SavedBy { version, unused: 0, fingerprint, exact_hash });
                 stream
             }
         };

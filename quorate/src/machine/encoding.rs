@@ -42,13 +42,13 @@ pub(crate) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u
 
 /// Works like [`encode`], and reuses the memory of `to`, whose content it replaces.
 pub(super) fn encode_into<T: Serialize + DeserializeOwned>(value: &T, to: &mut Vec<u8>) -> Result<(), BoxError> {
-    encode_within(value, tag::DEPTH_MAX, to)
+    encode_within(value, tag::DEPTH_MAX, to).map(drop)
 }
 
-/// Works like [`encode`], with a lower limit on the depth.
-pub(crate) fn encode_command<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>, BoxError> {
+/// Works like [`encode`], with a lower limit on the depth. Also returns the exact hash of the command.
+pub(crate) fn encode_command<T: Serialize + DeserializeOwned>(value: &T) -> Result<(Vec<u8>, u64), BoxError> {
     let mut bytes = Vec::with_capacity(FIRST_CAPACITY_BYTES);
-    encode_within(value, COMMAND_DEPTH_MAX, &mut bytes).map(|()| bytes)
+    encode_within(value, COMMAND_DEPTH_MAX, &mut bytes).map(|hash| (bytes, hash))
 }
 
 /// Works like [`encode`]. But the record of an entry in the first format loses what MessagePack loses, since later
@@ -66,13 +66,14 @@ fn encode_within<T: Serialize + DeserializeOwned>(
     value: &T,
     depth_max: usize,
     to: &mut Vec<u8>,
-) -> Result<(), BoxError> {
+) -> Result<u64, BoxError> {
     to.clear();
     encoder::write(value, &mut *to, depth_max)?;
-    if is_plain::<T>() {
-        return Ok(());
+    let hash = exact_hash(value)?;
+    if !is_plain::<T>() {
+        compare(hash, decoder::read::<T>(&to[..]).map_err(Into::into))?;
     }
-    compare(exact_hash(value)?, decoder::read::<T>(&to[..]).map_err(Into::into))
+    Ok(hash)
 }
 
 /// Returns whether all values of a type are known to be decoded unchanged. The name of a program's type has a path.

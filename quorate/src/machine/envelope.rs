@@ -40,9 +40,10 @@ pub(crate) struct Envelope {
 }
 
 impl Envelope {
-    /// Returns the envelope of a command with an idempotency key.
-    pub(crate) fn with_key(key: &str, ttl_ms: u64, created: LogTime, version: u32, command: Data) -> Envelope {
-        Envelope { version, session: SessionId::Key(key.into()), number: 1, acked_below: 1, ttl_ms, created, command }
+    /// Returns the envelope of a command with an idempotency key, within this batch.
+    pub(crate) fn with_key(key: &str, ttl_ms: u64, batch: &Envelope) -> Envelope {
+        let (session, command) = (SessionId::Key(key.into()), Data::default());
+        Envelope { session, number: 1, acked_below: 1, ttl_ms, command, ..*batch }
     }
 }
 

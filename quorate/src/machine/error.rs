@@ -67,15 +67,26 @@ pub enum MachineError {
         REPLACE_NODE
     )]
     OtherInitialState,
-    /// The state or a record has other fields than it had in a build of the same version, or the state is restored with
-    /// another fingerprint. The other nodes would take this node for diverged.
+    /// A type differs from that of another build with the same version, or the state is restored with another
+    /// fingerprint. The two builds would reach different states.
     #[error(
-        "{what} differs between this build and the build that has saved it, although both have version {version}; \
-         raise `VERSION`, or start the earlier build"
+        "{what} differs between this build and another build of this cluster, although both have version {version}; \
+         raise `VERSION`, or start the other build"
     )]
     VersionNotRaised {
-        /// "the state", or the name of a record's type.
+        /// A description of the type, or the name of a record's type.
         what: &'static str,
+        /// The version of both builds.
+        version: u32,
+    },
+    /// The next entry comes from a build with the same version, but with other types. The node has halted before it.
+    #[error(
+        "entry {index} comes from a build with other types than this build, although both have version {version}; raise \
+         `VERSION` in the later build, and start every node with it"
+    )]
+    OtherTypes {
+        /// The index of the entry.
+        index: LogIndex,
         /// The version of both builds.
         version: u32,
     },

@@ -7,9 +7,11 @@ use consensus_api::TableBatch;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::build::Build;
 use super::database::Database;
 use super::encoding::{self, RoundTrip};
 use super::error::MachineError;
+use super::fingerprint::exact_hash;
 use super::format::Format;
 use super::{BoxError, Context};
 
@@ -48,11 +50,12 @@ pub(super) type Executed = Result<Result<(), BoxError>, MachineError>;
 
 /// Runs a program's state machine on encoded commands. All methods may block.
 pub trait Executor: Send {
-    /// Returns the version of this build's state machine.
-    fn version(&self) -> u32;
+    /// Describes this build's state machine. The call explores its types, which takes time.
+    fn build(&self) -> Build;
 
-    /// Decodes the command at this position of the next entry, and changes no state. Positions ascend from zero.
-    fn prepare(&mut self, position: usize, command: &[u8]) -> Result<(), BoxError>;
+    /// Decodes the command at this position of the next entry, and changes no state. Positions ascend from zero. Returns
+    /// the exact hash of the decoded command.
+    fn prepare(&mut self, position: usize, command: &[u8]) -> Result<u64, BoxError>;
 
     /// Executes a prepared command of an entry in this format, and replaces `reply` by its encoded reply.
     fn execute(&mut self, position: usize, context: Context, format: Format, reply: &mut Vec<u8>) -> Executed;
@@ -65,11 +68,6 @@ pub trait Executor: Send {
 
     /// Hashes the current state.
     fn fingerprint(&self) -> Result<u64, BoxError>;
-
-    /// Returns the [shape](super::shape) of a state in memory.
-    fn shape(&self) -> u64 {
-        0
-    }
 
     /// Copies a state in memory.
     fn copy(&self) -> Option<Box<dyn StateCopy>> {
@@ -88,15 +86,18 @@ pub trait Executor: Send {
 /// The decoded commands of one entry.
 pub(super) struct Prepared<C>(Vec<Option<C>>);
 
-impl<C: DeserializeOwned> Prepared<C> {
+impl<C: Serialize + DeserializeOwned> Prepared<C> {
     pub(super) fn new() -> Prepared<C> {
         Prepared(Vec::new())
     }
 
-    pub(super) fn decode(&mut self, position: usize, command: &[u8]) -> Result<(), BoxError> {
+    pub(super) fn decode(&mut self, position: usize, command: &[u8]) -> Result<u64, BoxError> {
+        let command = encoding::decode(command)?;
+        // A build need not be able to encode an old command that it still executes.
+        let hash = exact_hash(&command).unwrap_or_default();
         self.0.truncate(position);
-        self.0.push(Some(encoding::decode(command)?));
-        Ok(())
+        self.0.push(Some(command));
+        Ok(hash)
     }
 
     pub(super) fn take(&mut self, position: usize) -> C {

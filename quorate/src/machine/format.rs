@@ -9,8 +9,10 @@ pub enum Format {
     /// One command in each entry. Commands and records are MessagePack.
     First = 1,
     /// [Batches](super::batch), and the exact [encoding](super::encoding).
-    #[default]
     Second = 2,
+    /// A batch describes its proposer, and no reply is dropped to save memory.
+    #[default]
+    Third = 3,
 }
 
 /// An envelope has no field for the format. In the first format, its version is that of its command. This bit marks a
@@ -22,10 +24,14 @@ impl Format {
     pub(super) const VERSION_MAX: u32 = BATCH_BIT - 1;
 
     /// The version of an envelope in the latest format.
-    pub(crate) const LATEST_MARK: u32 = BATCH_BIT;
+    pub(crate) const LATEST_MARK: u32 = BATCH_BIT + 1;
 
     /// Returns the format of an envelope with this version.
     pub(crate) fn of(version: u32) -> Format {
-        if version < BATCH_BIT { Format::First } else { Format::Second }
+        match version {
+            ..BATCH_BIT => Format::First,
+            BATCH_BIT => Format::Second,
+            _ => Format::Third,
+        }
     }
 }

@@ -12,11 +12,11 @@ use super::encoding::RoundTrip;
 use super::executor::{Executed, Executor, MachineKind, Prepared, StateCopy};
 use super::format::Format;
 use super::reader::Writer;
-use super::{BoxError, Context, Machine, MachineError, Reader, Snapshot, encoding};
+use super::{BoxError, Build, Context, Machine, MachineError, Reader, Snapshot, encoding};
 
 /// A deterministic state machine whose whole state is in memory. Derive `Clone`, `Serialize` and `Deserialize` for it.
 ///
-/// All founders must start with the same initial state. To take a snapshot, a node clones the state, and
+/// All founders must start with the same initial state, and compare theirs first. To take a snapshot, a node clones the state, and
 /// [saves](Snapshot) the clone on another thread while commands continue. So a clone must not change with its original.
 /// A large state should keep its values in `Arc`s, so that a clone takes little time and memory.
 ///
@@ -28,7 +28,8 @@ pub trait InMemoryStateMachine: Snapshot + Clone + Send + Sync + 'static {
     /// The result of a command. Nodes do not compare replies, so a new build may word them differently.
     type Reply: Serialize + DeserializeOwned + Send + 'static;
 
-    /// The version of this build, from 1. Raise it whenever the commands, their effects or the state's type change.
+    /// The version of this build, from 1. Raise it whenever the effect of a command changes, or the type of the commands,
+    /// the replies or the state. A node refuses to start with other types under the same version.
     const VERSION: u32 = 1;
 
     /// Whether a node decodes each snapshot of a serde type, and compares it with the state, before the snapshot replaces
@@ -74,12 +75,7 @@ impl<M: InMemoryStateMachine> Machine for M {
     }
 
     fn executor(machine: Reader<M>, _: Arc<dyn Tables>, _: &Path) -> Result<Box<dyn Executor>, BoxError> {
-        Ok(Box::new(InMemory {
-            shape: machine.blocking_read(<M as Snapshot>::shape),
-            machine,
-            prepared: Prepared::new(),
-            writer: None,
-        }))
+        Ok(Box::new(InMemory { machine, prepared: Prepared::new(), writer: None }))
     }
 
     fn with_state<R>(
@@ -93,18 +89,17 @@ impl<M: InMemoryStateMachine> Machine for M {
 
 struct InMemory<M: InMemoryStateMachine> {
     machine: Reader<M>,
-    shape: u64,
     prepared: Prepared<M::Command>,
     /// The lock while the commands of an entry are executed. It costs more than a simple command.
     writer: Option<Writer<M>>,
 }
 
 impl<M: InMemoryStateMachine> Executor for InMemory<M> {
-    fn version(&self) -> u32 {
-        M::VERSION
+    fn build(&self) -> Build {
+        Build::new::<M::Command, M::Reply>(M::VERSION, self.machine.blocking_read(<M as Snapshot>::shape))
     }
 
-    fn prepare(&mut self, position: usize, command: &[u8]) -> Result<(), BoxError> {
+    fn prepare(&mut self, position: usize, command: &[u8]) -> Result<u64, BoxError> {
         self.prepared.decode(position, command)
     }
 
@@ -125,10 +120,6 @@ impl<M: InMemoryStateMachine> Executor for InMemory<M> {
 
     fn fingerprint(&self) -> Result<u64, BoxError> {
         self.machine.blocking_read(M::fingerprint)
-    }
-
-    fn shape(&self) -> u64 {
-        self.shape
     }
 
     fn copy(&self) -> Option<Box<dyn StateCopy>> {

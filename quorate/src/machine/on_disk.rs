@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use super::executor::{Executed, Executor, MachineKind, Prepared};
 use super::format::Format;
 use super::records::Changes;
-use super::{BoxError, Context, Machine, Reader, Records, encoding};
+use super::{BoxError, Build, Context, Machine, Reader, Records, encoding};
 
 /// A deterministic state machine whose whole state is in ordered [`Records`] on disk. Pass it to a node as [`OnDisk`].
 ///
@@ -79,11 +79,11 @@ struct InTables<M: OnDiskStateMachine> {
 }
 
 impl<M: OnDiskStateMachine> Executor for InTables<M> {
-    fn version(&self) -> u32 {
-        M::VERSION
+    fn build(&self) -> Build {
+        Build::new::<M::Command, M::Reply>(M::VERSION, 0)
     }
 
-    fn prepare(&mut self, position: usize, command: &[u8]) -> Result<(), BoxError> {
+    fn prepare(&mut self, position: usize, command: &[u8]) -> Result<u64, BoxError> {
         self.prepared.decode(position, command)
     }
 

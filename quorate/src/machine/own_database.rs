@@ -15,7 +15,7 @@ use super::executor::{Executed, Executor, MachineKind, Prepared};
 use super::format::Format;
 use super::reader::Reader;
 use super::state_hash::INCOMPARABLE;
-use super::{BoxError, Context, Machine, encoding};
+use super::{BoxError, Build, Context, Machine, encoding};
 
 /// A deterministic state machine on the program's own [`Database`]. Pass it to a node as [`OwnDatabase`].
 ///
@@ -43,7 +43,8 @@ pub trait DatabaseStateMachine: Database {
     fn apply(&mut self, command: Self::Command, context: Context) -> Result<Self::Reply, BoxError>;
 
     /// Returns a hash of the state without the metadata, by which nodes compare their states. Commands wait for it, and
-    /// it takes at most 2 % of the time. With the default, `None`, nodes compare only their logs.
+    /// it takes at most 2 % of the time. With the default, `None`, nodes compare only their logs, and founders
+    /// cannot compare their initial states.
     ///
     /// # Errors
     /// Any error stops the node.
@@ -120,11 +121,11 @@ impl<M: DatabaseStateMachine> Drop for InDatabase<M> {
 }
 
 impl<M: DatabaseStateMachine> Executor for InDatabase<M> {
-    fn version(&self) -> u32 {
-        M::VERSION
+    fn build(&self) -> Build {
+        Build::new::<M::Command, M::Reply>(M::VERSION, 0)
     }
 
-    fn prepare(&mut self, position: usize, command: &[u8]) -> Result<(), BoxError> {
+    fn prepare(&mut self, position: usize, command: &[u8]) -> Result<u64, BoxError> {
         self.prepared.decode(position, command)
     }
 

@@ -25,7 +25,8 @@ use super::tables::{RECORDS, STATE};
 use super::{BoxError, MachineError, encoding, fingerprint};
 
 const HASH_KEY: &[u8] = b"hash";
-const SHAPES_KEY: &[u8] = b"shapes";
+/// Older tables have shapes of another hash function under "shapes".
+const SHAPES_KEY: &[u8] = b"record-shapes";
 const HEADER_BYTES: usize = size_of::<u64>() + size_of::<u32>();
 
 type BoxedView<'a> = Box<dyn TableRead + 'a>;

@@ -5,8 +5,11 @@
 //!   session id + number   ──▶ the reply, if it is kept
 //! ```
 //!
-//! Sessions are replicated state. Whether a command is executed must never depend on a reply, not even on its size,
-//! because builds may word replies differently. So at the limit on bytes, a command is remembered without its reply.
+//! A reply is kept for as long as its command is remembered, and a full memory refuses new keys instead.
+//!
+//! Sessions are replicated state, but builds may word replies differently, so no node may decide by the size of its own
+//! replies. The proposer decides for all: its entry states [how many keys fit](Sessions::keys_max). The replies can
+//! therefore exceed their limit by those of the commands in flight, which admission control bounds.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -16,14 +19,16 @@ use consensus_api::{Data, LogTime, TableBatch, Tables, codec};
 use serde::{Deserialize, Serialize};
 
 use super::tables::SESSIONS;
-use super::{AGE_MAX, Envelope, MachineError, Outcome, SessionId};
+use super::{AGE_MAX, Envelope, Format, MachineError, Outcome, SessionId};
 
 /// The number of sessions at which no idempotency key is added. It is also the limit on the replies of one node's session.
 /// It affects the result of commands, so it is a constant.
 pub(crate) const KEYS_MAX: usize = 1 << 20;
-/// The maximum size of all kept replies.
+/// The size of the keys' replies at which no key is added. Before the third format, it limited all kept replies.
 pub(super) const REPLY_BYTES_MAX: usize = 64 << 20;
-/// The maximum number of sessions that one command ends. A command opens at most one.
+/// The largest reply that fits into a record, which also holds the reply's length.
+const RECORD_REPLY_BYTES_MAX: usize = codec::VALUE_BYTES_MAX - 2 * size_of::<u64>();
+/// The maximum number of sessions that one command ends while there is room. A command opens at most one.
 const EXPIRED_PER_COMMAND_MAX: usize = 16;
 /// The number under which a session's head is stored.
 const HEAD: u64 = 0;
@@ -65,6 +70,9 @@ pub(super) struct Sessions {
     open: BTreeMap<SessionId, Session>,
     deadlines: Deadlines<SessionId>,
     reply_bytes: usize,
+    /// The number of idempotency keys, and their part of `reply_bytes`.
+    keys: usize,
+    key_reply_bytes: usize,
     modified: Modified,
 }
 
@@ -73,9 +81,20 @@ fn size_of_reply(reply: &Option<Data>) -> usize {
 }
 
 impl Sessions {
-    /// Returns the outcome of a command that must not be executed.
-    pub(super) fn refuse(&mut self, envelope: &Envelope, now: LogTime) -> Option<Outcome> {
-        self.end_expired(now);
+    /// Returns the number of keys at which this node's memory is full.
+    pub(super) fn keys_max(&self) -> u32 {
+        let fitting = match self.key_reply_bytes {
+            ..REPLY_BYTES_MAX => KEYS_MAX as u64,
+            bytes => self.keys as u64 * REPLY_BYTES_MAX as u64 / bytes as u64,
+        };
+        // The cast is exact: the number is at most `KEYS_MAX`.
+        fitting.max(1) as u32
+    }
+
+    /// Returns the outcome of a command that must not be executed. `keys_max` comes from the command's entry.
+    pub(super) fn refuse(&mut self, envelope: &Envelope, keys_max: u32, now: LogTime) -> Option<Outcome> {
+        let keys_max = keys_max as usize;
+        self.end_expired(now, EXPIRED_PER_COMMAND_MAX + self.keys.saturating_sub(keys_max));
         let session = self.open.get(&envelope.session);
         match session.map(|session| session.replies.state_of(envelope.number, session.head.acked_below)) {
             Some(RequestState::Executed(reply)) => return Some(Outcome::Repeated(reply.clone())),
@@ -86,7 +105,7 @@ impl Sessions {
             return Some(Outcome::Expired);
         }
         let is_full = match (session, &envelope.session) {
-            (None, SessionId::Key(_)) => self.open.len() >= KEYS_MAX,
+            (None, SessionId::Key(_)) => self.open.len() >= KEYS_MAX || self.keys >= keys_max,
             _ => envelope.number.saturating_sub(envelope.acked_below) >= KEYS_MAX as u64,
         };
         is_full.then_some(Outcome::Full)
@@ -103,7 +122,11 @@ impl Sessions {
         self.set_head(id, Head { last_active: now, ttl_ms: envelope.ttl_ms.saturating_add(AGE_MAX_MS), acked_below });
         self.modified.on_put(id, HEAD, before.is_none());
         self.remove_replies(id, acked_below);
-        let kept = reply.clone().filter(|reply| self.reply_bytes + reply.0.len() <= REPLY_BYTES_MAX);
+        let room = match Format::of(envelope.version) {
+            Format::First | Format::Second => REPLY_BYTES_MAX.saturating_sub(self.reply_bytes),
+            Format::Third => usize::MAX,
+        };
+        let kept = reply.clone().filter(|reply| reply.0.len() <= room.min(RECORD_REPLY_BYTES_MAX));
         self.insert_reply(id, envelope.number, kept);
         self.modified.on_put(id, envelope.number, true);
     }
@@ -115,6 +138,9 @@ impl Sessions {
 
     fn insert_reply(&mut self, id: &SessionId, number: u64, reply: Option<Data>) {
         self.reply_bytes += size_of_reply(&reply);
+        if let SessionId::Key(_) = id {
+            (self.keys, self.key_reply_bytes) = (self.keys + 1, self.key_reply_bytes + size_of_reply(&reply));
+        }
         let is_new = self.open.get_mut(id).is_some_and(|session| session.replies.insert(number, reply));
         assert!(is_new, "command {number} of {id:?} was executed twice, or without a session");
     }
@@ -123,12 +149,15 @@ impl Sessions {
         let Some(session) = self.open.get_mut(id) else { return };
         session.replies.remove_below(end, |number, reply| {
             self.reply_bytes -= size_of_reply(reply);
+            if let SessionId::Key(_) = id {
+                (self.keys, self.key_reply_bytes) = (self.keys - 1, self.key_reply_bytes - size_of_reply(reply));
+            }
             self.modified.on_remove(id, number);
         });
     }
 
-    fn end_expired(&mut self, now: LogTime) {
-        for _ in 0..EXPIRED_PER_COMMAND_MAX {
+    fn end_expired(&mut self, now: LogTime, count_max: usize) {
+        for _ in 0..count_max {
             let Some(id) = self.deadlines.first_before(now) else { return };
             self.remove_replies(&id, u64::MAX);
             let Some(Session { head, .. }) = self.open.remove(&id) else { unreachable!("{id:?} has a deadline") };

@@ -1,76 +1,13 @@
-//! Hashes the names of the fields in a type, and in all types within it, without a value of that type.
+//! Hashes the structure of a type without a value of it: its fields, variants and simple types, at any depth.
 //!
 //! A field that a new build adds to the items of an empty map changes no stored state, but each later state. So the
-//! type is decoded again and again from a probe, which leads into another field or variant each time, and then fails.
-//! Serde names no fields behind `tag`, `untagged` and `flatten`. The probe passes only simple items of a tuple.
+//! type is decoded again and again from a probe, which leads into another part each time, notes what the type asks for,
+//! and then fails. Serde names nothing behind `tag`, `untagged` and `flatten`. The later items of a tuple are hidden too
+//! if an earlier item accepts no [made-up value](placeholder).
+//!
+//! Tables and entries hold shapes, so a change of the hash needs a new [format](super::format).
 
-use std::any::type_name;
-use std::collections::{BTreeMap, BTreeSet};
-
-use replica::catch_panic;
-use serde::de::value::{Error, StrDeserializer};
-use serde::de::{
-    DeserializeOwned, DeserializeSeed, EnumAccess, Error as _, MapAccess, SeqAccess, VariantAccess, Visitor,
-};
-use serde::{Deserializer, forward_to_deserialize_any};
-
-use super::fingerprint::fingerprint;
-
-type Names = &'static [&'static str];
-
-const PATHS_MAX: usize = 100_000;
-/// A transparent type can contain itself without a choice in between.
-const STEPS_MAX: usize = 128;
-
-/// Returns a hash that ignores the order of fields, and the names of types.
-pub(super) fn shape_of<T: DeserializeOwned>() -> u64 {
-    let mut probe = Probe { pending: vec![Vec::new()], ..Probe::default() };
-    for _ in 0..PATHS_MAX {
-        let Some(path) = probe.pending.pop() else { break };
-        (probe.path, probe.depth, probe.steps) = (path, 0, 0);
-        // The result is no value of the program, which may therefore reject it in any way.
-        let _ = catch_panic(|| T::deserialize(&mut probe).map(drop));
-    }
-    let structs: BTreeSet<_> =
-        probe.seen.values().filter(|fields| !fields.is_empty()).map(|it| BTreeSet::from_iter(*it)).collect();
-    fingerprint(&structs).unwrap_or_else(|error| unreachable!("{error}"))
-}
-
-#[derive(Default)]
-struct Probe {
-    /// The field or variant to choose at each level, and the number of levels so far.
-    path: Vec<usize>,
-    depth: usize,
-    steps: usize,
-    pending: Vec<Vec<usize>>,
-    /// The choices that are being explored, each with its names if they are fields.
-    seen: BTreeMap<(&'static str, Names), Names>,
-}
-
-fn end() -> Error {
-    Error::custom("")
-}
-
-impl Probe {
-    /// Follows the path. At its end, a new choice adds a path for each of its names.
-    fn choose<T>(&mut self, names: Names, are_fields: bool) -> Result<Chosen<'_>, Error> {
-        if let Some(choice) = self.path.get(self.depth) {
-            self.depth += 1;
-            return Ok(Chosen { name: names.get(*choice).copied(), probe: self });
-        }
-        if self.seen.insert((type_name::<T>(), names), if are_fields { names } else { &[] }).is_none() {
-            self.pending.extend((0..names.len()).map(|choice| [&self.path[..], &[choice]].concat()));
-        }
-        Err(end())
-    }
-
-    fn step(&mut self) -> Result<&mut Probe, Error> {
-        self.steps += 1;
-        if self.steps > STEPS_MAX { Err(end()) } else { Ok(self) }
-    }
-}
-
-/// Defines methods of the deserializer, each as one expression.
+/// Defines methods of a deserializer, each as one expression.
 macro_rules! methods {
     ($self:ident, $visitor:ident; $($method:ident($($argument:tt: $type:ty),*) => $body:expr;)*) => {$(
         fn $method<V: Visitor<'de>>($self, $($argument: $type,)* $visitor: V) -> Result<V::Value, Error> {
@@ -79,131 +16,214 @@ macro_rules! methods {
     )*};
 }
 
+mod placeholder;
+#[cfg(test)]
+mod tests;
+
+use std::any::type_name;
+use std::collections::BTreeMap;
+
+use replica::catch_panic;
+use serde::Deserializer;
+use serde::de::value::{Error, StrDeserializer};
+use serde::de::{
+    DeserializeOwned, DeserializeSeed, EnumAccess, Error as _, MapAccess, SeqAccess, VariantAccess, Visitor,
+};
+use twox_hash::XxHash3_64;
+
+use self::placeholder::Placeholder;
+
+type Name = &'static str;
+type Names = &'static [Name];
+
+const PATHS_MAX: usize = 100_000;
+/// A transparent type can contain itself without a choice in between.
+const STEPS_MAX: usize = 128;
+
+/// Returns a hash that ignores the order of fields and variants, and the names of types.
+pub(super) fn shape_of<T: DeserializeOwned>() -> u64 {
+    let mut probe = Probe { pending: vec![Vec::new()], ..Probe::default() };
+    for _ in 0..PATHS_MAX {
+        let Some(path) = probe.pending.pop() else { break };
+        (probe.path, probe.depth, probe.steps) = (path, 0, 0);
+        // The result is no value of the program, which may therefore reject it in any way.
+        let _ = catch_panic(|| T::deserialize(&mut probe).map(drop));
+    }
+    probe.hash
+}
+
+#[derive(Default)]
+struct Probe {
+    /// The part to choose at each level, and the number of levels so far.
+    path: Vec<usize>,
+    depth: usize,
+    steps: usize,
+    pending: Vec<Vec<usize>>,
+    /// Numbers each type and variant whose parts are being explored.
+    seen: BTreeMap<(Name, Name, Vec<Name>), usize>,
+    hash: u64,
+}
+
+fn end() -> Error {
+    Error::custom("")
+}
+
+fn sorted(names: Names) -> Vec<Name> {
+    let mut names = names.to_vec();
+    names.sort_unstable();
+    names
+}
+
+impl Probe {
+    /// Notes what the type has asked for.
+    fn step(&mut self, what: &str) -> Result<&mut Probe, Error> {
+        (self.hash, self.steps) = (XxHash3_64::oneshot_with_seed(self.hash, what.as_bytes()), self.steps + 1);
+        if self.steps > STEPS_MAX { Err(end()) } else { Ok(self) }
+    }
+
+    /// Follows the path into one of the `count` parts of `T` or of its variant. At the end of the path, a new type adds a
+    /// path for each part.
+    fn choose<T>(&mut self, variant: Name, names: Vec<Name>, count: usize) -> Result<usize, Error> {
+        if let Some(choice) = self.path.get(self.depth) {
+            self.depth += 1;
+            return Ok(*choice);
+        }
+        let (text, next) = (names.join(" "), self.seen.len());
+        let number = *self.seen.entry((type_name::<T>(), variant, names)).or_insert(next);
+        if number == next {
+            self.pending.extend((0..count).map(|choice| [&self.path[..], &[choice]].concat()));
+        }
+        self.step(&format!("{number} {count} {text}")).and(Err(end()))
+    }
+
+    fn named<T>(&mut self, variant: Name, names: Names) -> Result<Named<'_>, Error> {
+        let names = sorted(names);
+        let choice = self.choose::<T>(variant, names.clone(), names.len())?;
+        Ok(Named { name: names.get(choice).ok_or_else(end)?, probe: self })
+    }
+
+    fn numbered<T>(&mut self, variant: Name, count: usize) -> Result<Numbered<'_>, Error> {
+        Ok(Numbered { before: self.choose::<T>(variant, Vec::new(), count)?, probe: self })
+    }
+}
+
+/// Defines the methods for types without parts.
+macro_rules! simple {
+    ($($method:ident $what:literal)*) => {
+        methods! { self, _visitor; $($method() => self.step($what).and(Err(end()));)* }
+    };
+}
+
 impl<'de> Deserializer<'de> for &mut Probe {
     type Error = Error;
 
-    // Simple values succeed, so that a tuple goes on to its next item.
+    simple! {
+        deserialize_any "any" deserialize_ignored_any "any" deserialize_bool "bool" deserialize_unit "unit"
+        deserialize_i8 "i8" deserialize_i16 "i16" deserialize_i32 "i32" deserialize_i64 "i64" deserialize_i128 "i128"
+        deserialize_u8 "u8" deserialize_u16 "u16" deserialize_u32 "u32" deserialize_u64 "u64" deserialize_u128 "u128"
+        deserialize_f32 "f32" deserialize_f64 "f64" deserialize_char "char" deserialize_identifier "identifier"
+        deserialize_str "string" deserialize_string "string" deserialize_bytes "bytes" deserialize_byte_buf "bytes"
+    }
+
     methods! {
         self, visitor;
-        deserialize_any() => visitor.visit_u64(1);
-        deserialize_bool() => visitor.visit_bool(true);
-        deserialize_string() => visitor.visit_str("1");
-        deserialize_option() => visitor.visit_some(self.step()?);
-        deserialize_newtype_struct(_: &str) => visitor.visit_newtype_struct(self.step()?);
-        deserialize_seq() => visitor.visit_seq(self);
-        deserialize_tuple(_: usize) => visitor.visit_seq(self);
-        deserialize_tuple_struct(_: &str, _: usize) => visitor.visit_seq(self);
-        deserialize_map() => visitor.visit_map(Chosen { name: None, probe: self });
-        deserialize_struct(_: &str, fields: Names) => visitor.visit_map(self.choose::<V::Value>(fields, true)?);
-        deserialize_enum(_: &str, variants: Names) => visitor.visit_enum(self.choose::<V::Value>(variants, false)?);
-    }
-
-    forward_to_deserialize_any! {
-        i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str bytes byte_buf unit unit_struct identifier ignored_any
+        deserialize_unit_struct(_: Name) => self.deserialize_unit(visitor);
+        deserialize_option() => visitor.visit_some(self.step("option")?);
+        deserialize_newtype_struct(_: Name) => visitor.visit_newtype_struct(self.step("newtype")?);
+        deserialize_seq() => visitor.visit_seq(Numbered { before: 0, probe: self.step("sequence")? });
+        deserialize_tuple(count: usize) => visitor.visit_seq(self.step("tuple")?.numbered::<V::Value>("", count)?);
+        deserialize_tuple_struct(_: Name, count: usize) => self.deserialize_tuple(count, visitor);
+        deserialize_map() => visitor.visit_map(self.step("map")?.numbered::<V::Value>("", 2)?);
+        deserialize_struct(_: Name, fields: Names) => visitor.visit_map(self.step("struct")?.named::<V::Value>("", fields)?);
+        deserialize_enum(_: Name, variants: Names) => visitor.visit_enum(self.step("enum")?.named::<V::Value>("", variants)?);
     }
 }
 
-impl<'de> SeqAccess<'de> for Probe {
-    type Error = Error;
-
-    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
-        seed.deserialize(self.step()?).map(Some)
-    }
-}
-
-/// A field, a variant, or without a name the value of a map.
-struct Chosen<'a> {
-    name: Option<&'static str>,
+/// An item of a tuple or a sequence, or the key or the value of a map.
+struct Numbered<'a> {
+    /// The number of parts before the chosen part.
+    before: usize,
     probe: &'a mut Probe,
 }
 
-impl<'de> MapAccess<'de> for Chosen<'_> {
+impl<'de> SeqAccess<'de> for Numbered<'_> {
+    type Error = Error;
+
+    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
+        let Some(before) = self.before.checked_sub(1) else {
+            return seed.deserialize(&mut *self.probe).and(Err(end()));
+        };
+        self.before = before;
+        seed.deserialize(Placeholder::default()).map(Some)
+    }
+}
+
+impl<'de> MapAccess<'de> for Numbered<'_> {
     type Error = Error;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
-        seed.deserialize(StrDeserializer::new(self.name.take().ok_or_else(end)?)).map(Some)
+        self.next_element_seed(seed)
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
-        seed.deserialize(self.probe.step()?)
+        self.next_element_seed(seed).and(Err(end()))
     }
 
-    /// Skips the key, for which a type such as `Uuid` would accept no made-up value.
+    /// Reaches the value without a key, whose type may accept no made-up value.
     fn next_entry_seed<K: DeserializeSeed<'de>, S: DeserializeSeed<'de>>(
         &mut self,
-        _: K,
-        seed: S,
+        key: K,
+        value: S,
     ) -> Result<Option<(K::Value, S::Value)>, Error> {
-        self.next_value_seed(seed).and(Err(end()))
+        match self.before {
+            0 => key.deserialize(&mut *self.probe).and(Err(end())),
+            _ => value.deserialize(&mut *self.probe).and(Err(end())),
+        }
     }
 }
 
-impl<'de, 'a> EnumAccess<'de> for Chosen<'a> {
+/// A field or a variant.
+struct Named<'a> {
+    name: Name,
+    probe: &'a mut Probe,
+}
+
+impl<'de> MapAccess<'de> for Named<'_> {
     type Error = Error;
-    type Variant = &'a mut Probe;
 
-    fn variant_seed<S: DeserializeSeed<'de>>(mut self, seed: S) -> Result<(S::Value, &'a mut Probe), Error> {
-        Ok((self.next_key_seed(seed)?.ok_or_else(end)?, self.probe))
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
+        self.probe.step(self.name)?;
+        seed.deserialize(StrDeserializer::new(self.name)).map(Some)
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
+        seed.deserialize(&mut *self.probe).and(Err(end()))
     }
 }
 
-/// No variant succeeds, or the result would depend on the field in which an enum is met first.
-impl<'de> VariantAccess<'de> for &mut Probe {
+impl<'de> EnumAccess<'de> for Named<'_> {
+    type Error = Error;
+    type Variant = Self;
+
+    fn variant_seed<S: DeserializeSeed<'de>>(mut self, seed: S) -> Result<(S::Value, Self), Error> {
+        Ok((self.next_key_seed(seed)?.ok_or_else(end)?, self))
+    }
+}
+
+impl<'de> VariantAccess<'de> for Named<'_> {
     type Error = Error;
 
     fn unit_variant(self) -> Result<(), Error> {
         Err(end())
     }
 
-    fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Error> {
-        seed.deserialize(self).and(Err(end()))
+    fn newtype_variant_seed<S: DeserializeSeed<'de>>(mut self, seed: S) -> Result<S::Value, Error> {
+        self.next_value_seed(seed)
     }
 
     methods! {
         self, visitor;
-        tuple_variant(_: usize) => visitor.visit_seq(self).and(Err(end()));
-        struct_variant(fields: Names) => self.deserialize_struct("", fields, visitor);
-    }
-}
-
-#[cfg(test)]
-#[allow(dead_code)]
-mod tests {
-    use serde::Deserialize;
-
-    use super::*;
-
-    #[derive(Deserialize)]
-    struct Outer<T> {
-        id: uuid::Uuid,
-        children: Vec<Outer<T>>,
-        items: BTreeMap<uuid::Uuid, Item<T>>,
-    }
-    #[derive(Deserialize)]
-    enum Item<T> {
-        Json(serde_json::Value),
-        Pair { pair: Option<(String, T)> },
-    }
-    #[derive(Deserialize)]
-    struct Old {
-        a: u8,
-        b: u8,
-    }
-    #[derive(Deserialize)]
-    struct Reordered {
-        b: u64,
-        a: Option<u8>,
-    }
-    #[derive(Deserialize)]
-    struct Extended {
-        a: u8,
-        b: u8,
-        c: u8,
-    }
-
-    #[test]
-    fn only_a_new_field_changes_the_shape_however_deep_it_is() {
-        assert_eq!(shape_of::<Outer<Old>>(), shape_of::<Outer<Reordered>>());
-        assert_ne!(shape_of::<Outer<Old>>(), shape_of::<Outer<Extended>>());
+        tuple_variant(count: usize) => visitor.visit_seq(self.probe.step("tuple")?.numbered::<V::Value>(self.name, count)?);
+        struct_variant(fields: Names) => visitor.visit_map(self.probe.step("struct")?.named::<V::Value>(self.name, fields)?);
     }
 }

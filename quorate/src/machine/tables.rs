@@ -4,6 +4,7 @@
 //!   state      "applied"                 ──▶ Header: the applied state, and where the stream is
 //!              "extension"               ──▶ the fields of the header that older tables lack
 //!              "chunk" + side + number   ──▶ the next part of the stream of a state in memory
+//!              "builds", "origin"        see `build` and `origin`
 //!   sessions   see `sessions`
 //!   records    see `records`
 //! ```
@@ -82,7 +83,8 @@ pub(super) struct Extension {
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct SavedBy {
     pub(super) version: u32,
-    pub(super) shape: u64,
+    /// Older tables have a shape here.
+    pub(super) unused: u64,
     pub(super) fingerprint: u64,
     pub(super) exact_hash: Option<u64>,
 }

@@ -77,9 +77,8 @@ struct Node<M = Register> {
 
 fn try_open<M: Machine>(machine: M, tables: &Arc<MemoryTables>) -> Result<Node<M>, MachineError> {
     let reader = Reader::new(machine);
-    let environment =
-        Environment { tables: tables.clone(), directory: None, folder: "".as_ref(), founders: &members(0) };
-    Adapter::open(reader.clone(), environment).map(|adapter| Node { adapter, reader, millis: 1 })
+    let adapter = Adapter::open(reader.clone(), tables.clone(), "".as_ref())?.begin(None, &members(0))?;
+    Ok(Node { adapter, reader, millis: 1 })
 }
 
 fn open(tables: &Arc<MemoryTables>) -> Node {
@@ -206,7 +205,7 @@ fn an_installed_snapshot_replaces_the_state_for_existing_readers() {
 fn a_state_that_shrinks_leaves_no_chunks_behind() {
     let tables = Arc::default();
     let mut node = open(&tables);
-    for (bytes, expected_records) in [((2 << 20) + 1, 5), (1 << 20, 3), (1, 3)] {
+    for (bytes, expected_records) in [((2 << 20) + 1, 7), (1 << 20, 5), (1, 5)] {
         let state: String = ('a'..='w').cycle().take(bytes).collect();
         node.set(&state);
         node.adapter.flush().unwrap();
@@ -243,7 +242,7 @@ fn a_save_that_breaks_off_keeps_the_earlier_state_and_is_not_followed_by_another
     let mut restarted = open(&tables);
     assert_eq!(restarted.set("c"), "a");
     restarted.adapter.flush().unwrap();
-    assert_eq!((open(&tables).text().unwrap(), record_count(&tables, tables::STATE)), ("c".into(), 3));
+    assert_eq!((open(&tables).text().unwrap(), record_count(&tables, tables::STATE)), ("c".into(), 5));
 }
 
 #[test]

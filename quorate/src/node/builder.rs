@@ -112,7 +112,7 @@ impl Builder {
     }
 
     /// Sets how long the cluster remembers an [idempotency key](crate::Node::propose_with_key) that this node proposes. The
-    /// default is ten minutes. The cluster remembers at most 1,048,576 keys, and rejects further keys until some expire.
+    /// default is ten minutes. While the cluster holds 1,048,576 keys, or 64 MiB of their replies, it rejects new keys.
     pub fn key_ttl(mut self, ttl: Duration) -> Builder {
         self.settings.key_ttl = ttl;
         self

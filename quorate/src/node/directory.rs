@@ -36,7 +36,8 @@ impl Builder {
 
     /// Creates this node's data directory from a file that [`Node::backup`] has written. Restore the same file at every
     /// founder of a **new** cluster, and then [`start`](Builder::start) them. They may have other ids, addresses and
-    /// another engine than the old cluster, which must be stopped.
+    /// another engine than the old cluster, which must be stopped. Ballots and [indexes](crate::Context::index) continue
+    /// above those of the old cluster, because they begin at the time of the restore.
     ///
     /// # Errors
     /// Fails if the file is unreadable or damaged, or if the directory exists and is not empty. Nothing is changed then.

@@ -139,6 +139,12 @@ pub enum StartError {
         /// The peer with other settings.
         peer: NodeId,
     },
+    /// Another founder was given another initial state. This node has saved nothing.
+    #[error("node {peer} has another initial state than this node; start every founder with the same state")]
+    OtherInitialState {
+        /// The founder with another state.
+        peer: NodeId,
+    },
     /// The transport of the program was closed, for example by an earlier node.
     #[error("the transport is closed; pass a new transport to each start")]
     TransportClosed,

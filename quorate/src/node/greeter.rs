@@ -26,7 +26,7 @@ use super::settings::Settings;
 
 /// The first byte of a greeting. No message of a replica begins with it.
 const TAG: u8 = 0xe2;
-const REPEAT_INTERVAL: Duration = Duration::from_millis(50);
+pub(super) const REPEAT_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Greeting {

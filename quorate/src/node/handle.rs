@@ -21,6 +21,7 @@ use super::link::LinkObserver;
 use super::proposer::Proposer;
 use super::settings::Settings;
 use super::supervisor::Outcome;
+use super::watch::with_fencing_token;
 use crate::machine::{FullSnapshots, Machine, Reader};
 
 /// The minimum time that a leader allows for the transfer of its leadership before a shutdown.
@@ -48,6 +49,8 @@ pub(super) struct Shared {
     pub(super) replica: Arc<Replica>,
     pub(super) settings: Settings,
     pub(super) cluster: InitialCluster,
+    /// The index after which this cluster has continued a backup, or zero.
+    pub(super) restored_at: u64,
     pub(super) proposer: Proposer,
     pub(super) link: LinkObserver,
     pub(super) tables: Weak<dyn Tables>,
@@ -102,9 +105,10 @@ impl<M: Machine> Node<M> {
 }
 
 impl<M> Node<M> {
-    /// Returns this node's role, its indexes, the leader and the members.
+    /// Returns this node's role, its indexes, the leader and the members. The ballot is the fencing token of
+    /// [`while_leader`](Node::while_leader); [`replica`](Node::replica) has the engine's own ballot, with its era.
     pub fn status(&self) -> ReplicaStatus {
-        self.shared.replica.status()
+        with_fencing_token(self.shared.replica.status(), self.shared.restored_at)
     }
 
     /// Returns the metrics of the replica, the store and QUIC, in the text format 0.0.4 of Prometheus. They have the names

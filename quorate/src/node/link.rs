@@ -11,12 +11,13 @@ use replica::{Parts, Replica};
 use transport_quic::QuicTransport;
 
 use super::error::{StartError, StopError};
+use super::founders::Responder;
 use super::greeter::Greeter;
 #[cfg(feature = "quic")]
 use super::quic::{self, Security};
 use super::settings::Settings;
 use super::store::SupervisedStore;
-use crate::machine::FullSnapshots;
+use crate::machine::{FullSnapshots, Origin};
 
 /// How a node reaches its peers. [`Builder::new`](crate::Builder::new) converts two kinds of value into it:
 ///
@@ -129,12 +130,30 @@ impl Link {
         }
     }
 
+    pub(super) fn transport(&self) -> Arc<dyn Transport> {
+        match self {
+            #[cfg(feature = "quic")]
+            Link::Quic(transport) => transport.clone(),
+            Link::Custom(greeter) => greeter.clone(),
+        }
+    }
+
+    /// `origin` is `None` for a state machine that takes commands as bytes, whose founders compare nothing.
     pub(super) fn parts(
         &self,
         store: &impl SupervisedStore,
         machine: impl StateMachine,
         snapshots: Arc<FullSnapshots>,
+        origin: Option<Origin>,
     ) -> Parts {
+        if let Some(origin) = origin {
+            return Parts::new(
+                store.log(),
+                Arc::new(Responder { transport: self.transport(), origin }),
+                machine,
+                snapshots,
+            );
+        }
         match self {
             #[cfg(feature = "quic")]
             Link::Quic(transport) => Parts::new(store.log(), transport.clone(), machine, snapshots),

@@ -57,7 +57,8 @@ impl Builder {
     ///
     /// # Errors
     /// Fails if a setting is invalid, if the directory belongs to another node or engine, if it or the port stays in use
-    /// for five seconds, or if the peers know this node with a store that it has lost ([`StartError::StoreReplaced`]).
+    /// for five seconds, if the peers know this node with a store that it has lost ([`StartError::StoreReplaced`]), or if
+    /// the founders have different initial states ([`StartError::OtherInitialState`]).
     pub async fn start<M: Machine>(self, store: impl OpenStore, machine: M) -> Result<Node<M>, StartError> {
         self.open(store).await?.bootstrap().await?.start(machine).await
     }

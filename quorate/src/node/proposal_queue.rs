@@ -11,7 +11,7 @@ use replica::throttle::{DEADLINE_SPREAD_MAX, PROPOSAL_PERMITS, Throttle};
 use super::batch_channel::Receiver;
 use super::handle::Shared;
 use super::proposer::{Queued, reply_of};
-use crate::machine::{CommandBatch, Format, Outcome};
+use crate::machine::{CommandBatch, Format, Outcome, Terms};
 
 /// An entry is applied as a whole, so reads and the replies of its first commands wait for all of them.
 const COMMANDS_MAX: usize = 1024;
@@ -57,8 +57,11 @@ impl Shared {
     /// Proposes one entry, and replies to its callers. Gives up once all of them have left.
     async fn propose(&self, mut batch: Vec<Queued>) {
         let Some(deadline) = batch.iter().map(|queued| queued.deadline).min() else { return };
-        let commands = batch.iter().map(Queued::command).collect();
-        let encoded = CommandBatch { format: Format::default(), key_ttl_ms: self.key_ttl_ms(), commands }.encode();
+        let (progress, commands) = (&self.proposer.progress, batch.iter().map(Queued::command).collect());
+        let checksum = progress.build.checksum(batch.iter().map(|queued| queued.encoded.exact_hash));
+        let terms = Terms { keys_max: progress.keys_max(), version: progress.build.version, checksum };
+        let encoded =
+            CommandBatch { format: Format::default(), key_ttl_ms: self.key_ttl_ms(), terms, commands }.encode();
         let proposal = self.as_member(self.propose_in_session(encoded, batch.len(), deadline));
         let all_left = async {
             for queued in &mut batch {
@@ -71,7 +74,7 @@ impl Shared {
                 batch
                     .into_iter()
                     .zip(Outcome::all_in(&replies))
-                    .for_each(|(it, outcome)| _ = it.reply.send(reply_of(outcome)));
+                    .for_each(|(it, outcome)| _ = it.reply.send(reply_of(outcome, terms.keys_max.into())));
             }
             Err(error) => {
                 for queued in batch {

@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use super::batch_channel;
 use super::handle::{Node, RETRY_PAUSE, Shared, may_retry, time_until};
 use crate::machine::{
-    AGE_MAX, BatchedCommand, Envelope, Format, KEYS_MAX, Machine, Outcome, Progress, SessionId, encoding,
+    AGE_MAX, BatchedCommand, BoxError, Envelope, Format, KEYS_MAX, Machine, Outcome, Progress, SessionId, encoding,
 };
 
 /// The maximum length of an idempotency key, in bytes.
@@ -39,18 +39,33 @@ impl Proposer {
     }
 }
 
+/// A command without its type.
+#[derive(Clone)]
+pub(crate) struct EncodedCommand {
+    /// The version of the state machine that the command requires.
+    version: u32,
+    bytes: Vec<u8>,
+    pub(super) exact_hash: u64,
+}
+
+impl EncodedCommand {
+    pub(crate) fn new<M: Machine>(command: M::Input) -> Result<EncodedCommand, BoxError> {
+        let (bytes, exact_hash) = encoding::encode_command(&command)?;
+        Ok(EncodedCommand { version: M::version_for(&command), bytes, exact_hash })
+    }
+}
+
 /// A command that waits for an entry.
 pub(super) struct Queued {
-    version: u32,
     key: String,
-    encoded: Vec<u8>,
+    pub(super) encoded: EncodedCommand,
     pub(super) deadline: Instant,
     pub(super) reply: oneshot::Sender<Result<Bytes, RequestError>>,
 }
 
 impl Queued {
     pub(super) fn command(&self) -> BatchedCommand<'_> {
-        BatchedCommand { version: self.version, key: &self.key, encoded: &self.encoded }
+        BatchedCommand { version: self.encoded.version, key: &self.key, encoded: &self.encoded.bytes }
     }
 }
 
@@ -66,15 +81,15 @@ impl Drop for Outstanding<'_> {
     }
 }
 
-/// Returns the reply in the outcome of a command.
-pub(super) fn reply_of(outcome: Outcome) -> Result<Bytes, RequestError> {
+/// Returns the reply in the outcome of a command, whose entry has allowed `keys_max` keys.
+pub(super) fn reply_of(outcome: Outcome, keys_max: u64) -> Result<Bytes, RequestError> {
     match outcome {
         Outcome::Executed(reply) | Outcome::Repeated(reply) => {
-            let reason = "it is not decoded as it was encoded, or the kept replies have reached their limit";
+            let reason = "it is not decoded as it was encoded, or it is too large to keep";
             reply.map(|reply| reply.0).ok_or_else(|| RequestError::ReplyLost { reason: reason.into() })
         }
         Outcome::Expired => Err(Rejection::NotReady.into()),
-        Outcome::Full => Err(Rejection::TooManyKeys { limit: KEYS_MAX as u64 }.into()),
+        Outcome::Full => Err(Rejection::TooManyKeys { limit: keys_max }.into()),
         Outcome::Invalid => unreachable!("the adapter decodes every envelope"),
     }
 }
@@ -101,10 +116,11 @@ impl<M: Machine> Node<M> {
     /// safely repeat its request at another node.
     ///
     /// The key has 1 to 256 bytes, and must be unique among all clients. The cluster remembers it for the
-    /// [time to live](crate::Builder::key_ttl).
+    /// [time to live](crate::Builder::key_ttl), together with its reply.
     ///
     /// # Errors
-    /// Fails like [`propose`](Node::propose). A rejection only means that this call had no effect.
+    /// Fails like [`propose`](Node::propose). A rejection only means that this call had no effect. While the
+    /// cluster's memory for keys is full, a new key gets [`Rejection::TooManyKeys`].
     pub async fn propose_with_key(&self, key: &str, command: M::Input) -> Result<M::Output, RequestError> {
         if !(1..=KEY_BYTES_MAX).contains(&key.len()) {
             return Err(invalid(format!("its key has {} bytes; use 1 to {KEY_BYTES_MAX} bytes", key.len())));
@@ -113,31 +129,29 @@ impl<M: Machine> Node<M> {
     }
 
     async fn propose_typed(&self, key: Option<&str>, command: M::Input) -> Result<M::Output, RequestError> {
-        let (version, encoded) = (M::version_for(&command), encoding::encode_command(&command));
-        drop(command);
-        let encoded = encoded.map_err(|error| invalid(format!("{error}; use a type that decodes what it encodes")))?;
-        let reply = self.propose_encoded(key, version, encoded).await?;
+        let encoded = EncodedCommand::new::<M>(command)
+            .map_err(|error| invalid(format!("{error}; use a type that decodes what it encodes")))?;
+        let reply = self.propose_encoded(key, encoded).await?;
         encoding::decode(&reply)
             .map_err(|error| RequestError::ReplyLost { reason: format!("cannot decode it: {error}") })
     }
 }
 
 impl<M> Node<M> {
-    /// Proposes an encoded command that needs this version of the state machine, and returns the encoded reply.
+    /// Proposes an encoded command, and returns the encoded reply.
     pub(crate) async fn propose_encoded(
         &self,
         key: Option<&str>,
-        version: u32,
-        encoded: Vec<u8>,
+        encoded: EncodedCommand,
     ) -> Result<Bytes, RequestError> {
         let (shared, deadline) = (&self.shared, self.shared.deadline());
-        // The rare cases are boxed, because each call would otherwise move their large futures.
-        if version > shared.proposer.progress.version() {
-            Box::pin(shared.as_member(shared.check_version(version, deadline))).await?;
+        // The rare case is boxed, because each call would otherwise move its large future.
+        if encoded.version > shared.proposer.progress.version() {
+            Box::pin(shared.as_member(shared.check_version(encoded.version, deadline))).await?;
         }
         let (reply, replied) = oneshot::channel();
         // If the task has ended, the reply is dropped.
-        shared.proposer.queue.send(Queued { version, key: key.unwrap_or_default().into(), encoded, deadline, reply });
+        shared.proposer.queue.send(Queued { key: key.unwrap_or_default().into(), encoded, deadline, reply });
         replied.await.unwrap_or_else(|_| Err(RequestError::Stopped { reason: "its runtime has ended".into() }))
     }
 }
@@ -186,7 +200,7 @@ impl Shared {
                     envelope.created = self.proposer.progress.log_time();
                     continue;
                 }
-                Ok(outcome) => match reply_of(outcome) {
+                Ok(outcome) => match reply_of(outcome, KEYS_MAX as u64) {
                     Err(RequestError::Rejected(rejection)) => rejection,
                     reply => return reply,
                 },

@@ -9,6 +9,7 @@ use consensus_api::{
 use replica::ReplicaConfig;
 
 use super::error::StartError;
+use super::founders::Responder;
 use super::handle::{Node, Shared};
 use super::join::{JoinRequest, JoinTicket};
 use super::link::Link;
@@ -17,7 +18,7 @@ use super::proposer::Proposer;
 use super::settings::Settings;
 use super::store::{SupervisedStore, on_disk};
 use super::supervisor;
-use crate::machine::{Adapter, BoxError, Environment, FullSnapshots, Machine, Progress, Reader, read_applied};
+use crate::machine::{Adapter, BoxError, FullSnapshots, Machine, Origin, Progress, Reader, read_applied};
 
 /// The maximum number of requests in flight at one node.
 const REQUESTS_MAX: usize = 65_536;
@@ -152,20 +153,20 @@ impl<S: SupervisedStore> Ready<S> {
     /// Starts the node with a state machine in its initial state, and repairs damaged tables first. The store must have
     /// been opened with [`TABLES`](crate::store::TABLES) and [`read_applied`](crate::store::read_applied).
     ///
+    /// At the first start of a cluster, the call waits without a time limit until all founders have made it, and compares
+    /// their initial states.
+    ///
     /// # Errors
-    /// Fails if the state or the log cannot be recovered.
+    /// Fails if the state or the log cannot be recovered, or if the founders differ.
     pub async fn start<M: Machine>(mut self, machine: M) -> Result<Node<M>, StartError> {
         let mut is_repaired = self.repair_tables(|| ()).await?;
         self.fetch_initial_state().await?;
         let folder = self.node.settings.database_folder.get_or_insert_default().clone();
         let (reader, adapter) = loop {
             let (reader, store, folder) = (Reader::new(machine.clone()), self.node.store.clone(), folder.clone());
-            let founders = self.founders.clone();
             let opening = move || {
-                let folder = &folder.create(M::KIND, store.directory())?;
-                let environment =
-                    Environment { tables: store.tables(), directory: store.directory(), folder, founders: &founders };
-                Adapter::open(reader.clone(), environment).map(|adapter| (reader, adapter))
+                let folder = folder.create(M::KIND, store.directory())?;
+                Adapter::open(reader.clone(), store.tables(), &folder).map(|adapter| (reader, adapter))
             };
             match on_disk(opening).await {
                 // Damage often shows only when the state is read.
@@ -173,8 +174,15 @@ impl<S: SupervisedStore> Ready<S> {
                 opened => break opened?,
             }
         };
-        let progress = adapter.progress().clone();
-        let node = on_disk(move || self.start_replica(adapter, reader, progress)).await?;
+        if let Some(origin) = adapter.new_origin() {
+            self.compare_with_founders(origin).await?;
+        }
+        let start = move || {
+            let adapter = adapter.begin(self.node.store.directory(), &self.founders)?;
+            let progress = adapter.progress().clone();
+            self.start_replica(adapter, reader, progress)
+        };
+        let node = on_disk(start).await?;
         if is_repaired {
             // `Node::stopped` reports a failure.
             let _ = node.apply_stored_log().await;
@@ -196,6 +204,19 @@ impl<S: SupervisedStore> Ready<S> {
         tracing::info!("waiting for the snapshot of a member");
         link.set_cluster(self.cluster, &self.founders);
         link.fetch_tables(settings, store).await
+    }
+
+    /// Waits until all founders are known to begin alike. A node with entries in its log has compared them before.
+    async fn compare_with_founders(&self, origin: Origin) -> Result<(), StartError> {
+        let Listening { settings, store, link } = &self.node;
+        let (peers, own) = (Vec::from_iter(self.founders.peers_of(settings.node)), store.clone());
+        let log = on_disk(move || own.log().recover(0)).await.map_err(StartError::store)?;
+        if log.ballots.last().is_some_and(|last| last > store.log().base().index) {
+            return Ok(());
+        }
+        tracing::info!(?peers, "comparing the initial state with the other founders");
+        link.set_cluster(self.cluster, &self.founders);
+        Responder { transport: link.transport(), origin }.compare_with(&peers).await
     }
 
     fn tables(&self) -> Arc<dyn Tables> {
@@ -224,6 +245,7 @@ impl<S: SupervisedStore> Ready<S> {
         reader: Reader<M>,
         progress: Arc<Progress>,
     ) -> Result<Node<M>, StartError> {
+        let origin = progress.origin.get().copied();
         let tables = Arc::downgrade(&self.tables());
         let Ready { node: Listening { settings, store, link }, cluster, founders } = self;
         let ident = store.ident();
@@ -247,13 +269,14 @@ impl<S: SupervisedStore> Ready<S> {
         link.set_cluster(cluster, &founders);
         let snapshots = settings.snapshots.clone();
         let config = ReplicaConfig { engine, founders, requests_max: REQUESTS_MAX, snapshots };
-        let parts = link.parts(&*store, machine, full.clone()).with_quick_log(S::HAS_QUICK_LOG);
+        let parts = link.parts(&*store, machine, full.clone(), origin).with_quick_log(S::HAS_QUICK_LOG);
         let replica = Arc::new(settings.engine.start(config, parts)?);
         let (open_store, exporting) = (Arc::downgrade(&store), Arc::downgrade(&store));
         let closed = || StoreError::recoverable("the node has stopped");
         let shared = Shared {
             was_member: replica.status().engine.membership.contains(settings.node).into(),
             cluster: ident.initial,
+            restored_at: origin.map_or(0, |origin| origin.restored_at),
             link: link.observer(),
             directory: store.directory().map(Into::into),
             snapshots: Arc::downgrade(&full),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use consensus_api::restore::fencing_token;
 use consensus_api::{Ballot, ReadMode, ReplicaStatus, ReplicatedLog, RequestError, Role};
 use replica::Replica;
 
@@ -10,7 +11,14 @@ use super::handle::{Node, RETRY_PAUSE, Shared};
 /// The changes of a node's status; see [`Node::watch`]. It does not keep the node running.
 pub struct StatusWatch {
     replica: Arc<Replica>,
+    restored_at: u64,
     last: Option<ReplicaStatus>,
+}
+
+/// Replaces the engine's ballot, which restarts after a restore.
+pub(super) fn with_fencing_token(mut status: ReplicaStatus, restored_at: u64) -> ReplicaStatus {
+    status.engine.ballot = fencing_token(status.engine.ballot, restored_at);
+    status
 }
 
 impl StatusWatch {
@@ -29,14 +37,14 @@ impl StatusWatch {
             _ = self.replica.stopped() => None,
             status = self.replica.wait_until(&has_changed) => status.ok(),
         };
-        self.last.clone()
+        self.last.clone().map(|status| with_fencing_token(status, self.restored_at))
     }
 }
 
 impl<M> Node<M> {
     /// Follows the status, beginning with the current status.
     pub fn watch(&self) -> StatusWatch {
-        StatusWatch { replica: self.shared.replica.clone(), last: None }
+        StatusWatch { replica: self.shared.replica.clone(), restored_at: self.shared.restored_at, last: None }
     }
 
     /// Runs `task` whenever this node leads and has applied every command that was acknowledged before. Drops the task when
@@ -45,7 +53,7 @@ impl<M> Node<M> {
     ///
     /// A partitioned or paused leader notices its loss late, so the tasks of two nodes can overlap. Record the task's
     /// effects through commands. For effects outside the cluster, use the task's ballot as a fencing token: each later
-    /// leadership has a higher ballot.
+    /// leadership has a higher ballot. That holds after a restore too, provided that the clocks are roughly right.
     ///
     /// # Errors
     /// [`RequestError::Stopped`] once the node has stopped.
@@ -60,7 +68,7 @@ impl<M> Node<M> {
                 while shared.read_barrier(ReadMode::Index, shared.deadline()).await.is_err() {
                     runtime::time::sleep(RETRY_PAUSE).await;
                 }
-                task(ballot).await
+                task(fencing_token(ballot, shared.restored_at)).await
             };
             let ended = tokio::select! {
                 biased;

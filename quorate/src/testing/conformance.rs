@@ -144,7 +144,7 @@ impl Run {
         run.add_state(&machine)?;
         for (at, command) in commands.iter().enumerate() {
             version = version.max(M::required_version(command));
-            run.commands.push((encoding::encode_command(command).map_err(Violation::Encoding)?, version));
+            run.commands.push((encoding::encode_command(command).map_err(Violation::Encoding)?.0, version));
             let clone = machine.clone();
             let before = state_of(&clone)?;
             run.replies.push(run.apply(&mut machine, at)?);

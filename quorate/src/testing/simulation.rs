@@ -15,8 +15,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_api::{
-    Data, Incoming, Lane, Membership, NodeId, ReplicatedLog, RequestError, SeededRandom, Store, StoreId, StoreOwner,
-    Tables, Transport,
+    Incoming, Lane, Membership, NodeId, ReplicatedLog, RequestError, SeededRandom, Store, StoreId, StoreOwner, Tables,
+    Transport,
 };
 use futures_util::FutureExt;
 use memory::{MemoryNetwork, MemoryStore, MemoryTransport};
@@ -28,8 +28,8 @@ use runtime::time::{Instant, sleep};
 
 use super::observer::{Observations, Observed};
 use crate::engine::{EngineFactory, MULTI_PAXOS, QUEPAXA, RAFT};
-use crate::machine::{Adapter, Environment, Reader, encoding, fingerprint, read_applied};
-use crate::node::DatabaseFolder;
+use crate::machine::{Adapter, Reader, encoding, fingerprint, read_applied};
+use crate::node::{DatabaseFolder, EncodedCommand};
 use crate::{BoxError, Builder, Machine, Node};
 
 const NODES: u64 = 3;
@@ -94,13 +94,9 @@ pub fn simulate<M: Machine>(
 ) -> Result<Coverage, Failure> {
     let program = Program {
         open: &|tables, folder, founders| {
-            let environment = Environment { tables, directory: None, folder: &folder.create(M::KIND, None)?, founders };
-            Adapter::open(Reader::new(machine.clone()), environment)
+            Adapter::open(Reader::new(machine.clone()), tables, &folder.create(M::KIND, None)?)?.begin(None, founders)
         },
-        command: &|random| {
-            let command = command(random);
-            Ok((M::version_for(&command), encoding::encode_command(&command)?.into()))
-        },
+        command: &|random| EncodedCommand::new::<M>(command(random)),
         hash_reply: |reply| fingerprint(&encoding::decode::<M::Output>(reply)?),
     };
     program.simulate(seeds)
@@ -113,8 +109,8 @@ type OpenAdapter<'a> =
 struct Program<'a> {
     /// Opens the state machine on these tables.
     open: &'a OpenAdapter<'a>,
-    /// Returns the required version and the encoding of a command.
-    command: &'a dyn Fn(u64) -> Result<(u32, Data), BoxError>,
+    /// Returns the command for a random number.
+    command: &'a dyn Fn(u64) -> Result<EncodedCommand, BoxError>,
     hash_reply: fn(&[u8]) -> Result<u64, BoxError>,
 }
 
@@ -164,7 +160,7 @@ struct World<'a> {
     /// The running nodes.
     nodes: BTreeMap<NodeId, (Process, Node)>,
     /// The commands whose client has no reply, by their number.
-    waiting: BTreeMap<u64, (u32, Data)>,
+    waiting: BTreeMap<u64, EncodedCommand>,
     /// The calls in progress, each with the number of its command.
     attempts: Vec<(u64, JoinHandle<Result<Bytes, RequestError>>)>,
     observations: Arc<Mutex<Observations>>,
@@ -281,9 +277,9 @@ impl<'a> World<'a> {
 
     /// Sends a waiting command to any node.
     fn propose(&mut self, command: u64) {
-        let (id, (version, data)) = (self.any_node(), self.waiting[&command].clone());
+        let (id, encoded) = (self.any_node(), self.waiting[&command].clone());
         let Some((process, node)) = self.nodes.get(&id).cloned() else { return };
-        let call = async move { node.propose_encoded(Some(&command.to_string()), version, data.0.into()).await };
+        let call = async move { node.propose_encoded(Some(&command.to_string()), encoded).await };
         self.attempts.push((command, process.spawn(call)));
     }
 

@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate::engine::EngineFactory;
-use quorate::store::InMemory;
+use quorate::store::{InMemory, MemoryStore, StoreId, StoreOwner, read_applied};
 use quorate::testing::Cluster;
 use quorate::transport::{MemoryNetwork, Network};
-use quorate::{Builder, Context, InMemoryStateMachine, Machine, Node, NodeId};
+use quorate::{Builder, Context, InMemoryStateMachine, Machine, Node, NodeId, StartError};
 use serde::{Deserialize, Serialize};
 
 /// No passing test takes this long.
@@ -68,6 +68,37 @@ pub(crate) async fn start_three<M: Machine>(
     let start = |id, machine| founder(id, engine, Arc::new(network.connect(NodeId(id)))).start(InMemory, machine);
     let [one, two, three] = machines;
     tokio::try_join!(start(1, one), start(2, two), start(3, three)).unwrap().into()
+}
+
+/// The stores of three founders, which may restart with any state machine.
+pub(crate) struct Stores {
+    engine: EngineFactory,
+    network: MemoryNetwork,
+    stores: [Arc<MemoryStore>; 3],
+}
+
+impl Stores {
+    pub(crate) fn new(engine: EngineFactory) -> Stores {
+        let store = |id: u64| {
+            Arc::new(MemoryStore::new(StoreId(id.into()), StoreOwner::new(NodeId(id), engine.name()), read_applied))
+        };
+        Stores { engine, network: MemoryNetwork::default(), stores: [1, 2, 3].map(store) }
+    }
+
+    pub(crate) async fn bootstrap(&self, id: u64) -> Result<quorate::Ready<MemoryStore>, StartError> {
+        let store = self.stores[id as usize - 1].clone();
+        store.reopen();
+        founder(id, self.engine, Arc::new(self.network.connect(NodeId(id)))).bind(store).await?.bootstrap().await
+    }
+
+    pub(crate) async fn start<M: Machine>(&self, id: u64, machine: M) -> Result<Node<M>, StartError> {
+        self.bootstrap(id).await?.start(machine).await
+    }
+
+    pub(crate) async fn start_all<M: Machine>(&self, machines: [M; 3]) -> [Result<Node<M>, StartError>; 3] {
+        let [one, two, three] = machines;
+        tokio::join!(self.start(1, one), self.start(2, two), self.start(3, three)).into()
+    }
 }
 
 pub(crate) async fn until(condition: impl Fn() -> bool) {

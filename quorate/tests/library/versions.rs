@@ -1,16 +1,13 @@
 //! Builds with different versions in one cluster. `examples/embedding` follows the whole procedure with processes.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::engine::EngineFactory;
-use quorate::store::{MemoryStore, StoreId, StoreOwner, read_applied};
-use quorate::transport::MemoryNetwork;
-use quorate::{BoxError, Context, InMemoryStateMachine, MachineError, Node, NodeId, Rejection, RequestError, Snapshot};
+use quorate::{BoxError, Context, InMemoryStateMachine, MachineError, Node, Rejection, RequestError, Snapshot};
 use serde::{Deserialize, Serialize};
 
-use crate::counter::founder;
+use crate::counter::Stores;
 
 /// Each command is the version that it requires. Each version hashes the state differently.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -38,27 +35,13 @@ impl<const V: u32> InMemoryStateMachine for Build<V> {
     }
 }
 
-struct Stores {
-    engine: EngineFactory,
-    network: MemoryNetwork,
-    stores: [Arc<MemoryStore>; 3],
-}
-
-impl Stores {
-    async fn start<const V: u32>(&self, id: u64) -> Node<Build<V>> {
-        let store = self.stores[id as usize - 1].clone();
-        store.reopen();
-        let builder = founder(id, self.engine, Arc::new(self.network.connect(NodeId(id))));
-        builder.bind(store).await.unwrap().bootstrap().await.unwrap().start(Build::default()).await.unwrap()
-    }
+async fn start<const V: u32>(stores: &Stores, id: u64) -> Node<Build<V>> {
+    stores.start(id, Build::default()).await.unwrap()
 }
 
 async fn a_new_command_waits_for_all_members_and_halts_an_earlier_build(engine: EngineFactory) {
-    let store = |id: u64| {
-        Arc::new(MemoryStore::new(StoreId(id.into()), StoreOwner::new(NodeId(id), engine.name()), read_applied))
-    };
-    let stores = Stores { engine, network: MemoryNetwork::default(), stores: [1, 2, 3].map(store) };
-    let (one, two, old) = tokio::join!(stores.start::<2>(1), stores.start::<2>(2), stores.start::<1>(3));
+    let stores = Stores::new(engine);
+    let (one, two, old) = tokio::join!(start::<2>(&stores, 1), start::<2>(&stores, 2), start::<1>(&stores, 3));
     for count in 1..=20 {
         assert_eq!(old.propose(1).await, Ok(count));
     }
@@ -68,18 +51,18 @@ async fn a_new_command_waits_for_all_members_and_halts_an_earlier_build(engine: 
     assert_eq!((one.propose(2).await, one.version()), (too_early, 1));
 
     old.shutdown().await.unwrap();
-    let three = stores.start::<2>(3).await;
+    let three = start::<2>(&stores, 3).await;
     one.wait_for_version(2).await.unwrap();
     three.shutdown().await.unwrap();
     assert_eq!(one.propose(2).await, Ok(21));
 
-    let old = stores.start::<1>(3).await;
+    let old = start::<1>(&stores, 3).await;
     let halted = old.stopped().await.unwrap_err();
     assert!(matches!(halted.machine_error(), Some(MachineError::TooNew { required: 2, supported: 1, .. })), "{halted}");
     assert_eq!(old.read_stale(|build| build.versions.len()).await, Ok(20));
     assert!(old.read(|_| ()).await.unwrap_err().to_string().contains("upgrade this node"));
     assert_eq!((two.propose(2).await, two.version()), (Ok(22), 2));
-    assert_eq!(stores.start::<2>(3).await.propose(2).await, Ok(23));
+    assert_eq!(start::<2>(&stores, 3).await.propose(2).await, Ok(23));
 }
 
 with_each_engine!(a_new_command_waits_for_all_members_and_halts_an_earlier_build);

@@ -18,6 +18,20 @@ async fn a_node_that_joins_gets_the_initial_state_of_the_founders(engine: Engine
     tokio::try_join!(founder.shutdown(), joined.shutdown()).unwrap();
 }
 
+async fn founders_with_other_initial_states_start_only_once_these_are_equal(engine: EngineFactory) {
+    let cluster = Cluster::new(engine, 2);
+    let try_start = async |id, word: &str| {
+        let builder = cluster.builder(id).peers(cluster.founders.clone());
+        builder.start(cluster.directory(id), Words([word.to_owned()].into())).await
+    };
+    for refused in <[_; 2]>::from(tokio::join!(try_start(1, "a"), try_start(2, "b"))) {
+        assert!(refused.unwrap_err().to_string().contains("has another initial state"));
+    }
+    let (one, two) = tokio::try_join!(try_start(1, "b"), try_start(2, "b")).unwrap();
+    assert_eq!(words(&one).await, "b");
+    tokio::try_join!(one.shutdown(), two.shutdown()).unwrap();
+}
+
 #[derive(Clone)]
 pub(crate) struct WordsOnDisk;
 
@@ -68,6 +82,7 @@ async fn a_backup_begins_a_new_cluster_with_the_state_and_the_keys(engine: Engin
 }
 
 with_each_engine!(
+    founders_with_other_initial_states_start_only_once_these_are_equal,
     a_node_that_joins_gets_the_initial_state_of_the_founders,
     a_backup_begins_a_new_cluster_with_the_state_and_the_keys
 );

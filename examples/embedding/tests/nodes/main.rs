@@ -32,6 +32,7 @@ mod cluster;
 mod common;
 mod directories;
 mod divergence;
+mod fencing;
 mod members;
 #[path = "../../src/bin/sqlite/notes.rs"]
 mod notes;

@@ -8,7 +8,7 @@ use replica::catch_panic;
 
 use super::Adapter;
 use crate::machine::Context;
-use crate::machine::batch::{self, CommandBatch};
+use crate::machine::batch::{self, CommandBatch, Terms};
 use crate::machine::envelope::{Envelope, Outcome};
 use crate::machine::error::MachineError;
 use crate::machine::format::Format;
@@ -27,10 +27,14 @@ fn compact(reply: Option<Vec<u8>>) -> Option<Data> {
 impl Adapter {
     /// Decodes all commands of an entry. After an error, the node must halt before the entry.
     pub(super) fn prepare(&mut self, index: LogIndex, batch: &CommandBatch<'_>) -> Result<(), MachineError> {
+        let (build, mut checksum) = (self.progress.build, self.progress.build.checksum([]));
         for (position, command) in batch.commands.iter().enumerate() {
             self.check_version(index, command.version)?;
-            let prepared = self.executor.prepare(position, command.encoded);
-            prepared.map_err(|source| MachineError::UnknownCommand { index, source })?;
+            let hash = self.executor.prepare(position, command.encoded);
+            checksum = checksum.wrapping_add(hash.map_err(|source| MachineError::UnknownCommand { index, source })?);
+        }
+        if batch.terms.version == build.version && batch.terms.checksum != checksum {
+            return Err(MachineError::OtherTypes { index, version: build.version });
         }
         Ok(())
     }
@@ -49,7 +53,8 @@ impl Adapter {
                     Format::First => it.execute_alone(0, envelope.version, Format::First),
                     _ => it.execute_batch(envelope, &batch).map(Some),
                 };
-                let outcome = self.once(envelope, execute);
+                let outcome = self.once(envelope, batch.terms, execute);
+                self.progress.keys_max.store(self.sessions.keys_max(), Ordering::Release);
                 self.executor.end_entry();
                 outcome?.encode()
             }
@@ -61,9 +66,10 @@ impl Adapter {
     fn once(
         &mut self,
         envelope: &Envelope,
+        terms: Terms,
         execute: impl FnOnce(&mut Adapter) -> Result<Option<Vec<u8>>, MachineError>,
     ) -> Result<Outcome, MachineError> {
-        if let Some(outcome) = self.sessions.refuse(envelope, self.applied.log_time) {
+        if let Some(outcome) = self.sessions.refuse(envelope, terms.keys_max, self.applied.log_time) {
             return Ok(outcome);
         }
         let reply = compact(execute(self)?);
@@ -78,8 +84,9 @@ impl Adapter {
             if command.key.is_empty() {
                 batch::put_executed(&mut outcomes, self.execute(position, command.version, batch.format, &mut buffer)?);
             } else {
-                let own = Envelope::with_key(command.key, batch.key_ttl_ms, envelope.created, 0, Data::default());
-                self.once(&own, |it| it.execute_alone(position, command.version, batch.format))?.put(&mut outcomes);
+                let own = Envelope::with_key(command.key, batch.key_ttl_ms, envelope);
+                self.once(&own, batch.terms, |it| it.execute_alone(position, command.version, batch.format))?
+                    .put(&mut outcomes);
             }
         }
         Ok(outcomes)

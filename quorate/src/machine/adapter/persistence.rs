@@ -24,10 +24,11 @@ impl Adapter {
     pub(super) fn load(&mut self) -> Result<(), MachineError> {
         let header = Header::read(&*self.tables)?;
         header.iter().try_for_each(|header| self.check_header(header))?;
+        self.progress.build.check(&*self.tables)?;
         let saved_by = header.as_ref().and_then(|header| header.extension.saved_by);
         // A state that another version has saved is saved again, so that the next build is compared with this build.
         let is_current =
-            self.kind != MachineKind::InMemory || saved_by.is_some_and(|it| it.version == self.executor.version());
+            self.kind != MachineKind::InMemory || saved_by.is_some_and(|it| it.version == self.progress.build.version);
         self.saved = header.as_ref().map(Header::index).filter(|_| is_current);
         if self.kind == MachineKind::OwnDatabase {
             self.load_database(header)?;
@@ -35,17 +36,18 @@ impl Adapter {
             self.restore_stream(&header)?;
             self.continue_from(header, &*self.tables.clone())?;
         }
+        self.progress.keys_max.store(self.sessions.keys_max(), Ordering::Release);
         self.state_hash.update(&*self.executor)?;
         saved_by.map_or(Ok(()), |saved_by| self.check_unchanged(saved_by))
     }
 
-    /// Fails if a build of the same version has saved another type or state than this build has restored.
+    /// Fails if a build of the same version has saved another state than this build has restored.
     fn check_unchanged(&self, saved: SavedBy) -> Result<(), MachineError> {
         // The fingerprint may only depend on the order of a set, which does no harm to a single node. A format of the
         // program has no exact hash, and passes.
         let exact_hash = || Some(self.executor.copy()?.save(&mut std::io::sink()).ok()??.hash);
         let is_same = || saved.fingerprint == self.state_hash.last() || exact_hash() == saved.exact_hash;
-        if saved.version != self.executor.version() || (saved.shape == self.executor.shape() && is_same()) {
+        if saved.version != self.progress.build.version || is_same() {
             return Ok(());
         }
         Err(MachineError::VersionNotRaised { what: "the state", version: saved.version })
@@ -120,8 +122,8 @@ impl Adapter {
         }
         self.checkpoints.clone().begin(|| {
             let (header, batch) = self.take_changes()?;
-            let build = (self.executor.version(), self.executor.shape());
-            let mut content = self.executor.copy().map_or(Content::Nothing, |it| Content::State(it, build));
+            let mut content =
+                self.executor.copy().map_or(Content::Nothing, |it| Content::State(it, self.progress.build.version));
             let synced = self.executor.with_database(&mut |database| {
                 database.sync()?;
                 if let Some(demand) = self.progress.demand.clone().filter(|_| is_full) {

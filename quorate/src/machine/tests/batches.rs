@@ -4,10 +4,27 @@ use super::*;
 
 /// Returns a batch of keys and commands, with this number in a node's session.
 pub(super) fn batch<C: Serialize + DeserializeOwned>(number: u64, commands: &[(&str, C)]) -> Envelope {
+    batch_with(Format::LATEST_MARK, Terms::default(), number, commands)
+}
+
+/// Works like [`batch`], for the format with this mark.
+pub(super) fn batch_with<C: Serialize + DeserializeOwned>(
+    version: u32,
+    terms: Terms,
+    number: u64,
+    commands: &[(&str, C)],
+) -> Envelope {
     let encoded = Vec::from_iter(commands.iter().map(|(_, it)| encoding::encode(it).unwrap()));
     let commands = commands.iter().zip(&encoded).map(|((key, _), encoded)| BatchedCommand { version: 1, key, encoded });
-    let command = CommandBatch { format: Format::default(), key_ttl_ms: 0, commands: commands.collect() }.encode();
-    Envelope { version: Format::LATEST_MARK, session: SessionId::Process(7), number, command, ..keyed("", &()) }
+    let command = CommandBatch { format: Format::of(version), key_ttl_ms: 0, terms, commands: commands.collect() };
+    Envelope {
+        version,
+        session: SessionId::Process(7),
+        number,
+        acked_below: number,
+        command: command.encode(),
+        ..keyed("", &())
+    }
 }
 
 fn replies<const N: usize>(node: &mut Node, number: u64, commands: [(&str, &str); N]) -> Vec<String> {

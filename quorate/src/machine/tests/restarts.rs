@@ -1,5 +1,6 @@
 //! A node restores what it has saved, or fails before anything depends on it.
 
+use consensus_api::{StoreError, Tables};
 use serde::Deserialize;
 
 use super::batches::batch;
@@ -39,7 +40,7 @@ fn the_initial_state_survives_a_crash() {
 fn a_large_state_is_restored_unchanged() {
     let (tables, mut expected) = (Arc::default(), List::<Sample>(samples(60_000)));
     let mut node = try_open(expected.clone(), &tables).unwrap();
-    assert!(record_count(&tables, tables::STATE) > 6, "the state has over 4 MiB");
+    assert!(record_count(&tables, tables::STATE) > 8, "the state has over 4 MiB");
     assert!(restored(List(Vec::new()), &tables).unwrap() == expected);
 
     node.submit(&batch(1, &[("", samples(100))]));
@@ -151,8 +152,8 @@ fn blank_tables_in_a_used_directory_need_its_first_initial_state() {
     let directory = tempfile::tempdir().unwrap();
     let open = |number| {
         let (tables, directory) = (Arc::new(MemoryTables::default()), Some(directory.path()));
-        let environment = Environment { tables, directory, folder: "".as_ref(), founders: &members(0) };
-        Adapter::open(Reader::new(List::<u32>(vec![number])), environment).err()
+        let adapter = Adapter::open(Reader::new(List::<u32>(vec![number])), tables, "".as_ref()).unwrap();
+        adapter.begin(directory, &members(0)).err()
     };
     assert!(matches!([1000, 0, 1000].map(open), [None, Some(MachineError::OtherInitialState), None]));
 }
@@ -174,4 +175,21 @@ fn a_set_whose_order_changes_the_fingerprint_does_not_prevent_a_restart() {
     let tables = Arc::default();
     try_open(Unordered((0..100).collect()), &tables).unwrap();
     assert_eq!(restored(Unordered::default(), &tables).unwrap().0.len(), 100);
+}
+
+#[test]
+fn a_state_in_message_pack_is_restored_and_saved_in_the_current_encoding() {
+    let tables: Arc<MemoryTables> = Arc::default();
+    try_open(List::<Option<Option<u8>>>(Vec::new()), &tables).unwrap();
+    let (mut header, mut changes) = (tables::Header::read(&*tables).unwrap().unwrap(), Default::default());
+    let write = |to: &mut dyn Write| Ok(rmp_serde::encode::write_named(to, &[Some(7)][..])?);
+    header.stream = tables::write_stream(&*tables, header.stream, &mut changes, write).unwrap();
+    header.extension.saved_by = None;
+    header.put(&mut changes).unwrap();
+    tables.write(changes).unwrap();
+
+    let mut node = try_open(List::<Option<Option<u8>>>(Vec::new()), &tables).unwrap();
+    node.submit(&batch(1, &[("", vec![Some(None::<u8>)])]));
+    node.adapter.flush().unwrap();
+    assert_eq!(restored(List::<Option<Option<u8>>>(Vec::new()), &tables).unwrap().0, [Some(Some(7)), Some(None)]);
 }

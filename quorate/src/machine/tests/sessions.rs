@@ -1,5 +1,6 @@
 //! Each command is executed once, and the sessions stay bounded.
 
+use super::batches::batch_with;
 use super::*;
 use crate::machine::sessions::{REPLY_BYTES_MAX, Sessions};
 
@@ -46,14 +47,14 @@ fn a_copy_that_arrives_after_its_key_has_expired_is_not_executed() {
 }
 
 #[test]
-fn at_the_limit_on_bytes_a_command_is_remembered_without_its_reply() {
+fn at_the_limit_on_bytes_a_command_of_an_old_format_is_remembered_without_its_reply() {
     let (mut sessions, now) = (Sessions::default(), LogTime::default());
-    let large = Some(Data::from(vec![0; REPLY_BYTES_MAX]));
+    let large = Some(Data::from(vec![0; REPLY_BYTES_MAX - 32]));
     let [first, second] = ["k", "l"].map(|key| keyed(key, &""));
     sessions.record(&first, &large, now);
-    sessions.record(&second, &reply("a"), now);
-    assert!(sessions.refuse(&first, now) == Some(Outcome::Repeated(large)));
-    assert_eq!(sessions.refuse(&second, now), Some(Outcome::Repeated(None)));
+    sessions.record(&second, &reply(&"a".repeat(32)), now);
+    assert!(sessions.refuse(&first, KEYS_MAX as u32, now) == Some(Outcome::Repeated(large)));
+    assert_eq!(sessions.refuse(&second, KEYS_MAX as u32, now), Some(Outcome::Repeated(None)));
 }
 
 #[test]
@@ -64,8 +65,62 @@ fn at_the_limit_on_keys_only_new_keys_are_refused_until_one_expires() {
         envelope.session = SessionId::Key(key.to_string().into());
         sessions.record(&envelope, &None, now);
     }
-    let outcomes = [keyed("new", &""), envelope, numbered(1, 1, "")].map(|it| sessions.refuse(&it, now));
+    let outcomes =
+        [keyed("new", &""), envelope, numbered(1, 1, "")].map(|it| sessions.refuse(&it, KEYS_MAX as u32, now));
     assert_eq!(outcomes, [Some(Outcome::Full), Some(Outcome::Repeated(None)), None]);
     let later = LogTime { millis: AGE_MAX_MS + 1 };
-    assert_eq!(sessions.refuse(&Envelope { created: later, ..keyed("new", &"") }, later), None);
+    assert_eq!(sessions.refuse(&Envelope { created: later, ..keyed("new", &"") }, KEYS_MAX as u32, later), None);
+}
+
+/// Replies with this many bytes.
+#[derive(Clone, Serialize, serde::Deserialize)]
+struct Wordy<const BYTES: usize>;
+
+impl<const BYTES: usize> InMemoryStateMachine for Wordy<BYTES> {
+    type Command = ();
+    type Reply = String;
+
+    fn apply(&mut self, (): (), _: Context) -> String {
+        "x".repeat(BYTES)
+    }
+}
+
+/// Submits an entry with one key, and returns the kind of its outcome, and whether that has a reply.
+fn submit_key<M: Machine>(node: &mut Node<M>, mark: u32, keys_max: u32, key: u64) -> (&'static str, bool) {
+    let (number, created) = (node.stored().position.index.0 + 1, LogTime { millis: node.millis });
+    let entry = batch_with(mark, Terms { keys_max, ..Terms::default() }, number, &[(&key.to_string(), ())]);
+    let Outcome::Executed(Some(all)) = node.submit(&Envelope { created, ..entry }) else { panic!() };
+    match Outcome::all_in(&all.0).next().unwrap() {
+        Outcome::Executed(reply) => ("executed", reply.is_some()),
+        Outcome::Repeated(reply) => ("repeated", reply.is_some()),
+        Outcome::Full => ("full", false),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn builds_with_other_replies_refuse_the_same_keys_and_keep_every_reply_until_it_expires() {
+    let tables = Arc::default();
+    let mut wordy = try_open(Wordy::<{ 1 << 20 }>, &tables).unwrap();
+    let mut terse = try_open(Wordy::<1>, &Arc::default()).unwrap();
+    // The terse build sees room for 100 keys, and the wordy build does not.
+    for key in 0..101 {
+        let keys_max = if key < 100 { &terse.adapter } else { &wordy.adapter }.progress().keys_max();
+        let expected = if key < 100 { ("executed", true) } else { ("full", false) };
+        assert_eq!(submit_key(&mut wordy, Format::LATEST_MARK, keys_max, key), expected);
+        assert_eq!(submit_key(&mut terse, Format::LATEST_MARK, keys_max, key), expected);
+    }
+    wordy.adapter.flush().unwrap();
+    let mut wordy = try_open(Wordy::<{ 1 << 20 }>, &tables).unwrap();
+    let keys_max = wordy.adapter.progress().keys_max();
+    assert_eq!((keys_max, submit_key(&mut wordy, Format::LATEST_MARK, keys_max, 99)), (63, ("repeated", true)));
+    wordy.millis += AGE_MAX_MS + 1;
+    assert_eq!(submit_key(&mut wordy, Format::LATEST_MARK, keys_max, 100), ("executed", true));
+}
+
+#[test]
+fn a_batch_of_the_second_format_is_still_executed_when_the_memory_is_full() {
+    let (mut node, mark) = (try_open(Wordy::<{ 1 << 20 }>, &Arc::default()).unwrap(), Format::LATEST_MARK - 1);
+    assert!((0..70).all(|key| submit_key(&mut node, mark, 1, key) == ("executed", true)));
+    assert_eq!([0, 69].map(|key| submit_key(&mut node, mark, 1, key)), [("repeated", true), ("repeated", false)]);
 }
