@@ -74,6 +74,11 @@ pub trait Executor: Send {
         None
     }
 
+    /// Returns whether the changes of a state on disk include the first record of a type.
+    fn has_new_shapes(&self) -> bool {
+        false
+    }
+
     /// Moves the changes of a state on disk to the batch.
     fn take_changes(&mut self, _: &mut TableBatch) {}
 

@@ -96,6 +96,10 @@ impl<M: OnDiskStateMachine> Executor for InTables<M> {
         Ok(encoding::encode_into(&reply, to))
     }
 
+    fn has_new_shapes(&self) -> bool {
+        self.changes.has_new_shapes()
+    }
+
     fn take_changes(&mut self, batch: &mut TableBatch) {
         self.changes.move_to(batch);
     }

@@ -103,7 +103,7 @@ impl Changes {
             return Ok(());
         }
         let shape = shape_of::<V>();
-        self.has_new_shapes = true;
+        self.has_new_shapes |= !self.shapes.contains_key(what);
         if *self.shapes.entry(what.into()).or_insert(shape) != shape {
             return Err(MachineError::VersionNotRaised { what, version: self.version });
         }
@@ -113,6 +113,10 @@ impl Changes {
     pub(super) fn hash(&self) -> u64 {
         let is_comparable = self.sum.writers.is_none_or(|writers| writers == (self.version, self.version));
         if is_comparable { self.sum.hash } else { INCOMPARABLE }
+    }
+
+    pub(super) fn has_new_shapes(&self) -> bool {
+        self.has_new_shapes
     }
 
     pub(super) fn move_to(&mut self, batch: &mut TableBatch) {

@@ -104,13 +104,16 @@ impl Adapter {
         if self.kind == MachineKind::InMemory {
             return Ok(());
         }
+        let has_new_shapes = self.executor.has_new_shapes();
         let (header, mut batch) = self.take_changes()?;
         header.put(&mut batch)?;
         if self.kind == MachineKind::OwnDatabase {
             return Ok(metadata::commit(&*self.executor, &batch)?);
         }
         self.saved = Some(header.index());
-        self.tables.write(batch)
+        self.tables.write(batch)?;
+        // If a crash lost the shape, a build with another type could replay the log unnoticed.
+        if has_new_shapes { self.tables.flush() } else { Ok(()) }
     }
 
     /// Copies the state for a checkpoint, unless the tables or the last checkpoint have it. A database is copied only if

@@ -141,8 +141,10 @@ fn a_new_field_in_a_record_without_a_new_version_halts_the_node_before_the_recor
             try_open(OnDisk(Job::default()), &$tables).unwrap().try_apply(payload(&keyed($key, &())))
         }};
     }
-    let tables = Arc::default();
+    let tables: Arc<MemoryTables> = Arc::default();
     run_build!(tables, "a", count).unwrap();
+    // The log would supply the lost records again, to whichever build starts next.
+    tables.crash(0);
     assert!(matches!(run_build!(tables, "b", count, added), Err(MachineError::VersionNotRaised { .. })));
     run_build!(tables, "b", count).unwrap();
 }
