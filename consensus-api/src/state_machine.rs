@@ -147,9 +147,9 @@ pub trait StateMachine: Send + 'static {
         0
     }
 
-    /// Returns the latest format of entries that this build reads, or zero if it has only one. Replicas report their
-    /// formats to each other, so that a new format can wait for all members. It does not affect the comparison of states.
-    fn format(&self) -> u32 {
+    /// Returns a hash of this build's types, or zero. Replicas with different shapes do not compare their states either,
+    /// so the state machine must keep them from executing each other's commands.
+    fn shape(&self) -> u64 {
         0
     }
 

@@ -25,7 +25,8 @@ use super::tables::{RECORDS, STATE};
 use super::{BoxError, MachineError, encoding, fingerprint};
 
 const HASH_KEY: &[u8] = b"hash";
-const SHAPES_KEY: &[u8] = b"shapes";
+/// Older tables have shapes of another hash function under "shapes".
+const SHAPES_KEY: &[u8] = b"record-shapes";
 const HEADER_BYTES: usize = size_of::<u64>() + size_of::<u32>();
 
 type BoxedView<'a> = Box<dyn TableRead + 'a>;
@@ -102,7 +103,7 @@ impl Changes {
             return Ok(());
         }
         let shape = shape_of::<V>();
-        self.has_new_shapes = true;
+        self.has_new_shapes |= !self.shapes.contains_key(what);
         if *self.shapes.entry(what.into()).or_insert(shape) != shape {
             return Err(MachineError::VersionNotRaised { what, version: self.version });
         }
@@ -112,6 +113,10 @@ impl Changes {
     pub(super) fn hash(&self) -> u64 {
         let is_comparable = self.sum.writers.is_none_or(|writers| writers == (self.version, self.version));
         if is_comparable { self.sum.hash } else { INCOMPARABLE }
+    }
+
+    pub(super) fn has_new_shapes(&self) -> bool {
+        self.has_new_shapes
     }
 
     pub(super) fn move_to(&mut self, batch: &mut TableBatch) {

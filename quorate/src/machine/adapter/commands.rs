@@ -8,7 +8,7 @@ use replica::catch_panic;
 
 use super::Adapter;
 use crate::machine::Context;
-use crate::machine::batch::{self, CommandBatch};
+use crate::machine::batch::{self, CommandBatch, Terms};
 use crate::machine::envelope::{Envelope, Outcome};
 use crate::machine::error::MachineError;
 use crate::machine::format::Format;
@@ -27,10 +27,14 @@ fn compact(reply: Option<Vec<u8>>) -> Option<Data> {
 impl Adapter {
     /// Decodes all commands of an entry. After an error, the node must halt before the entry.
     pub(super) fn prepare(&mut self, index: LogIndex, batch: &CommandBatch<'_>) -> Result<(), MachineError> {
+        let (build, mut checksum) = (self.progress.build, self.progress.build.checksum([]));
         for (position, command) in batch.commands.iter().enumerate() {
             self.check_version(index, command.version)?;
-            let prepared = self.executor.prepare(position, command.encoded);
-            prepared.map_err(|source| MachineError::UnknownCommand { index, source })?;
+            let hash = self.executor.prepare(position, command.encoded);
+            checksum = checksum.wrapping_add(hash.map_err(|source| MachineError::UnknownCommand { index, source })?);
+        }
+        if batch.terms.version == build.version && batch.terms.checksum != checksum {
+            return Err(MachineError::OtherTypes { index, version: build.version });
         }
         Ok(())
     }
@@ -45,11 +49,12 @@ impl Adapter {
             (EntryAction::Reply(reply), _) => reply,
             (EntryAction::Execute(_), None) => Outcome::Invalid.encode(),
             (EntryAction::Execute(_), Some((envelope, batch))) => {
-                let execute = |it: &mut Adapter| match Format::unpack(envelope.version) {
-                    (Format::First, version) => it.execute_alone(0, version, Format::First),
-                    (Format::Second, _) => it.execute_batch(envelope, &batch).map(Some),
+                let execute = |it: &mut Adapter| match batch.format {
+                    Format::First => it.execute_alone(0, envelope.version, Format::First),
+                    _ => it.execute_batch(envelope, &batch).map(Some),
                 };
-                let outcome = self.once(envelope, execute);
+                let outcome = self.once(envelope, batch.terms, execute);
+                self.progress.keys_max.store(self.sessions.keys_max(), Ordering::Release);
                 self.executor.end_entry();
                 outcome?.encode()
             }
@@ -61,9 +66,10 @@ impl Adapter {
     fn once(
         &mut self,
         envelope: &Envelope,
+        terms: Terms,
         execute: impl FnOnce(&mut Adapter) -> Result<Option<Vec<u8>>, MachineError>,
     ) -> Result<Outcome, MachineError> {
-        if let Some(outcome) = self.sessions.refuse(envelope, self.applied.log_time) {
+        if let Some(outcome) = self.sessions.refuse(envelope, terms.keys_max, self.applied.log_time) {
             return Ok(outcome);
         }
         let reply = compact(execute(self)?);
@@ -72,18 +78,15 @@ impl Adapter {
     }
 
     fn execute_batch(&mut self, envelope: &Envelope, batch: &CommandBatch<'_>) -> Result<Vec<u8>, MachineError> {
-        self.progress.version.store(Format::Second.pack(self.progress.version()), Ordering::Release);
         let (mut outcomes, mut buffer) = (Vec::new(), Vec::new());
         for (position, command) in batch.commands.iter().enumerate() {
             self.index_offset += u64::from(position > 0);
             if command.key.is_empty() {
-                batch::put_executed(
-                    &mut outcomes,
-                    self.execute(position, command.version, Format::Second, &mut buffer)?,
-                );
+                batch::put_executed(&mut outcomes, self.execute(position, command.version, batch.format, &mut buffer)?);
             } else {
-                let own = Envelope::with_key(command.key, batch.key_ttl_ms, envelope.created, 0, Data::default());
-                self.once(&own, |it| it.execute_alone(position, command.version, Format::Second))?.put(&mut outcomes);
+                let own = Envelope::with_key(command.key, batch.key_ttl_ms, envelope);
+                self.once(&own, batch.terms, |it| it.execute_alone(position, command.version, batch.format))?
+                    .put(&mut outcomes);
             }
         }
         Ok(outcomes)
@@ -114,7 +117,7 @@ impl Adapter {
         let executed = catch_panic(|| self.executor.execute(position, context, format, buffer));
         let reply = executed.map_err(|message| MachineError::Panicked { index, message })??;
         if version > self.progress.version() {
-            self.progress.version.store(self.progress.format().pack(version), Ordering::Release);
+            self.progress.version.store(version, Ordering::Release);
         }
         self.state_hash.on_command(index);
         let reply = reply.inspect_err(|error| tracing::error!(index = index.0, %error, "reply not encoded"));

@@ -15,7 +15,6 @@ use super::Adapter;
 use crate::machine::checkpoint::{Checkpoint, Content};
 use crate::machine::error::MachineError;
 use crate::machine::executor::MachineKind;
-use crate::machine::format::Format;
 use crate::machine::metadata;
 use crate::machine::sessions::Sessions;
 use crate::machine::tables::{self, Header, SavedBy};
@@ -25,10 +24,11 @@ impl Adapter {
     pub(super) fn load(&mut self) -> Result<(), MachineError> {
         let header = Header::read(&*self.tables)?;
         header.iter().try_for_each(|header| self.check_header(header))?;
+        self.progress.build.check(&*self.tables)?;
         let saved_by = header.as_ref().and_then(|header| header.extension.saved_by);
         // A state that another version has saved is saved again, so that the next build is compared with this build.
         let is_current =
-            self.kind != MachineKind::InMemory || saved_by.is_some_and(|it| it.version == self.executor.version());
+            self.kind != MachineKind::InMemory || saved_by.is_some_and(|it| it.version == self.progress.build.version);
         self.saved = header.as_ref().map(Header::index).filter(|_| is_current);
         if self.kind == MachineKind::OwnDatabase {
             self.load_database(header)?;
@@ -36,17 +36,18 @@ impl Adapter {
             self.restore_stream(&header)?;
             self.continue_from(header, &*self.tables.clone())?;
         }
+        self.progress.keys_max.store(self.sessions.keys_max(), Ordering::Release);
         self.state_hash.update(&*self.executor)?;
         saved_by.map_or(Ok(()), |saved_by| self.check_unchanged(saved_by))
     }
 
-    /// Fails if a build of the same version has saved another type or state than this build has restored.
+    /// Fails if a build of the same version has saved another state than this build has restored.
     fn check_unchanged(&self, saved: SavedBy) -> Result<(), MachineError> {
         // The fingerprint may only depend on the order of a set, which does no harm to a single node. A format of the
         // program has no exact hash, and passes.
-        let exact_hash = || Some(self.executor.copy()?.save(Format::Second, &mut std::io::sink()).ok()??.hash);
+        let exact_hash = || Some(self.executor.copy()?.save(&mut std::io::sink()).ok()??.hash);
         let is_same = || saved.fingerprint == self.state_hash.last() || exact_hash() == saved.exact_hash;
-        if saved.version != self.executor.version() || (saved.shape == self.executor.shape() && is_same()) {
+        if saved.version != self.progress.build.version || is_same() {
             return Ok(());
         }
         Err(MachineError::VersionNotRaised { what: "the state", version: saved.version })
@@ -56,7 +57,7 @@ impl Adapter {
         if header.kind() != self.kind {
             return Err(MachineError::OtherKind { kind: header.kind().description() });
         }
-        self.check_version(header.index(), Format::unpack(header.version).1)
+        self.check_version(header.index(), header.version())
     }
 
     fn restore_stream(&mut self, header: &Header) -> Result<(), MachineError> {
@@ -85,7 +86,7 @@ impl Adapter {
 
     fn continue_from(&mut self, header: Header, sessions: &dyn Tables) -> Result<(), MachineError> {
         self.sessions = Sessions::load(sessions)?;
-        self.progress.version.store(header.version, Ordering::Release);
+        self.progress.version.store(header.version(), Ordering::Release);
         (self.index_offset, self.applied) = (header.extension.index_offset, header.into_applied());
         self.progress.log_time_ms.store(self.applied.log_time.millis, Ordering::Release);
         Ok(())
@@ -96,21 +97,23 @@ impl Adapter {
         let mut batch = TableBatch::default();
         self.executor.take_changes(&mut batch);
         self.sessions.take_changes(&mut batch)?;
-        let version = self.progress.version.load(Ordering::Acquire);
-        Ok((Header::new(&self.applied, version, self.kind, self.index_offset), batch))
+        Ok((Header::new(&self.applied, self.progress.version(), self.kind, self.index_offset), batch))
     }
 
     pub(super) fn end_batch(&mut self) -> Result<(), StoreError> {
         if self.kind == MachineKind::InMemory {
             return Ok(());
         }
+        let has_new_shapes = self.executor.has_new_shapes();
         let (header, mut batch) = self.take_changes()?;
         header.put(&mut batch)?;
         if self.kind == MachineKind::OwnDatabase {
             return Ok(metadata::commit(&*self.executor, &batch)?);
         }
         self.saved = Some(header.index());
-        self.tables.write(batch)
+        self.tables.write(batch)?;
+        // If a crash lost the shape, a build with another type could replay the log unnoticed.
+        if has_new_shapes { self.tables.flush() } else { Ok(()) }
     }
 
     /// Copies the state for a checkpoint, unless the tables or the last checkpoint have it. A database is copied only if
@@ -122,8 +125,8 @@ impl Adapter {
         }
         self.checkpoints.clone().begin(|| {
             let (header, batch) = self.take_changes()?;
-            let build = (self.executor.version(), self.executor.shape());
-            let mut content = self.executor.copy().map_or(Content::Nothing, |it| Content::State(it, build));
+            let mut content =
+                self.executor.copy().map_or(Content::Nothing, |it| Content::State(it, self.progress.build.version));
             let synced = self.executor.with_database(&mut |database| {
                 database.sync()?;
                 if let Some(demand) = self.progress.demand.clone().filter(|_| is_full) {
