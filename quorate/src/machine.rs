@@ -78,8 +78,8 @@ pub struct Context {
     /// The unique id of the command. It grows with each command, with gaps, and may be far ahead of the log. After a
     /// restore it continues above every id of the lost cluster, provided that the clocks are roughly right.
     pub index: LogIndex,
-    /// The time of the entry. Use it in place of a clock. It is not a date: it never decreases, and it stands still
-    /// while the cluster is down. A restore returns it to the time of the backup, together with the state.
+    /// The time of the entry. Use it in place of a clock. It is not a date: it never decreases, follows real time while
+    /// the cluster has a leader, and stands still otherwise. A restore returns it to the time of the backup, together with the state.
     pub log_time: LogTime,
     /// The highest [required version](InMemoryStateMachine::required_version) of all commands so far, including this
     /// command. A new build may change what an existing command does only if this has reached the build's version.

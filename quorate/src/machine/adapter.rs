@@ -14,10 +14,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use consensus_api::session::AgeBound;
 use consensus_api::{
     AppliedMembership, AppliedState, DigestTask, LogIndex, LogTime, Membership, Record, SharedEntry, StateMachine,
     StoreError, Tables, WriteTask, restore,
 };
+use parking_lot::Mutex;
 use runtime::time::Instant;
 use sha2::{Digest, Sha256};
 
@@ -45,6 +47,8 @@ pub(crate) struct Progress {
     log_time_ms: AtomicU64,
     version: AtomicU32,
     keys_max: AtomicU32,
+    /// The ages of the sessions, as of the last applied entry.
+    pub(crate) ages: Mutex<AgeBound>,
     pub(crate) build: Build,
     /// Set when the adapter begins.
     pub(crate) origin: OnceLock<Origin>,
@@ -78,6 +82,8 @@ pub(crate) struct Adapter {
     applied: AppliedState,
     progress: Arc<Progress>,
     sessions: Sessions,
+    /// When the timers of the sessions were last advanced.
+    timed_at: Instant,
     /// How far [`Context::index`](super::Context::index) is ahead of the log.
     index_offset: u64,
     state_hash: StateHash,
@@ -105,6 +111,7 @@ impl Adapter {
             applied: AppliedState::default(),
             progress,
             sessions: Sessions::default(),
+            timed_at: Instant::now(),
             index_offset: 0,
             state_hash: StateHash::default(),
             checkpoints: Checkpoints::new(tables.clone()),
@@ -205,6 +212,9 @@ impl StateMachine for Adapter {
                 break;
             }
         }
+        let now = Instant::now();
+        let elapsed = now - std::mem::replace(&mut self.timed_at, now);
+        *self.progress.ages.lock() = self.sessions.advance_timers(elapsed, self.applied.log_time);
         self.end_batch().map(|()| replies)
     }
 

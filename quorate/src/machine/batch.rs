@@ -5,14 +5,15 @@
 //!
 //! ```text
 //!   batch      the keys' time to live u64 · terms · for each command: version u32 · key · command
-//!   terms      from the third format on: keys_max u32 · the proposer's version u32 · checksum u64
+//!   terms      from the third format on: keys_max u32 · the proposer's version u32 · checksum u64 · ages 2 × u64
 //!   outcomes   for each command: kind u8 · reply              numbers are little endian, and bytes follow their length u32
 //! ```
 //!
 //! The [codec](consensus_api::codec) would copy each command, and would limit the size of all replies together.
 
 use bytes::{Buf, BufMut, Bytes, TryGetError};
-use consensus_api::Data;
+use consensus_api::session::AgeBound;
+use consensus_api::{Data, LogTime};
 
 use super::envelope::{Envelope, Outcome, SessionId};
 use super::format::Format;
@@ -45,12 +46,14 @@ pub(crate) struct Terms {
     pub(crate) version: u32,
     /// The [checksum](super::Build::checksum) of the proposer's types and commands.
     pub(crate) checksum: u64,
+    /// The ages of the sessions on the proposer's clock. Before the third format, a session expires by the log time alone.
+    pub(crate) ages: Option<AgeBound>,
 }
 
 impl Default for Terms {
     /// Returns the terms of the formats that state none.
     fn default() -> Terms {
-        Terms { keys_max: KEYS_MAX as u32, version: 0, checksum: 0 }
+        Terms { keys_max: KEYS_MAX as u32, version: 0, checksum: 0, ages: None }
     }
 }
 
@@ -60,6 +63,10 @@ impl Terms {
             keys_max: from.try_get_u32_le()?,
             version: from.try_get_u32_le()?,
             checksum: from.try_get_u64_le()?,
+            ages: Some(AgeBound {
+                renewed_before: LogTime { millis: from.try_get_u64_le()? },
+                horizon: LogTime { millis: from.try_get_u64_le()? },
+            }),
         })
     }
 }
@@ -93,6 +100,9 @@ impl CommandBatch<'_> {
             bytes.put_u32_le(self.terms.keys_max);
             bytes.put_u32_le(self.terms.version);
             bytes.put_u64_le(self.terms.checksum);
+            let AgeBound { renewed_before, horizon } = self.terms.ages.unwrap_or_default();
+            bytes.put_u64_le(renewed_before.millis);
+            bytes.put_u64_le(horizon.millis);
         }
         for command in &self.commands {
             bytes.put_u32_le(command.version);

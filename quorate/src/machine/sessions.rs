@@ -3,7 +3,11 @@
 //! ```text
 //!   session id + 0        ──▶ Head
 //!   session id + number   ──▶ the reply, if it is kept
+//!   "ages"                ──▶ a recent bound on the ages of the sessions
 //! ```
+//!
+//! **No session is forgotten early.** Each entry states the ages that the proposer's [timers](RenewalTimers) have measured, and
+//! ends only the sessions that are old enough by that measure.
 //!
 //! A reply is kept for as long as its command is remembered, and a full memory refuses new keys instead.
 //!
@@ -13,13 +17,14 @@
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::time::Duration;
 
-use consensus_api::session::{Deadlines, ReplyWindow, RequestState, deadline};
+use consensus_api::session::{AgeBound, Deadlines, RenewalTimers, ReplyWindow, RequestState, deadline};
 use consensus_api::{Data, LogTime, TableBatch, Tables, codec};
 use serde::{Deserialize, Serialize};
 
 use super::tables::SESSIONS;
-use super::{AGE_MAX, Envelope, Format, MachineError, Outcome, SessionId};
+use super::{AGE_MAX, Envelope, Format, MachineError, Outcome, SessionId, Terms};
 
 /// The number of sessions at which no idempotency key is added. It is also the limit on the replies of one node's session.
 /// It affects the result of commands, so it is a constant.
@@ -32,6 +37,8 @@ const RECORD_REPLY_BYTES_MAX: usize = codec::VALUE_BYTES_MAX - 2 * size_of::<u64
 const EXPIRED_PER_COMMAND_MAX: usize = 16;
 /// The number under which a session's head is stored.
 const HEAD: u64 = 0;
+/// The key of the stored [`AgeBound`]. The key of every other record is longer.
+const AGES_KEY: &[u8] = b"ages";
 const AGE_MAX_MS: u64 = AGE_MAX.as_secs() * 1000;
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -74,6 +81,11 @@ pub(super) struct Sessions {
     keys: usize,
     key_reply_bytes: usize,
     modified: Modified,
+    /// The stored bound, with which a node continues after a restart, and whether it differs from the table.
+    ages: AgeBound,
+    are_ages_modified: bool,
+    /// This node's timers. They are not replicated.
+    timers: RenewalTimers,
 }
 
 fn size_of_reply(reply: &Option<Data>) -> usize {
@@ -91,10 +103,20 @@ impl Sessions {
         fitting.max(1) as u32
     }
 
-    /// Returns the outcome of a command that must not be executed. `keys_max` comes from the command's entry.
-    pub(super) fn refuse(&mut self, envelope: &Envelope, keys_max: u32, now: LogTime) -> Option<Outcome> {
-        let keys_max = keys_max as usize;
-        self.end_expired(now, EXPIRED_PER_COMMAND_MAX + self.keys.saturating_sub(keys_max));
+    /// Advances this node's timers, and returns the ages for its next proposals.
+    pub(super) fn advance_timers(&mut self, elapsed: Duration, applied: LogTime) -> AgeBound {
+        self.timers.advance(elapsed, self.ages);
+        self.timers.bound(self.deadlines.renewed_since().unwrap_or(applied), applied)
+    }
+
+    /// Returns the outcome of a command that must not be executed. `terms` come from the command's entry.
+    pub(super) fn refuse(&mut self, envelope: &Envelope, terms: Terms, now: LogTime) -> Option<Outcome> {
+        if let Some(ages) = terms.ages.filter(|ages| ages.is_due_after(self.ages.renewed_before)) {
+            (self.ages, self.are_ages_modified) = (ages, true);
+        }
+        // A horizon is never after `renewed_before`, so a session whose deadline is before the horizon is covered.
+        let (keys_max, horizon) = (terms.keys_max as usize, terms.ages.map_or(now, |ages| ages.horizon.min(now)));
+        self.end_expired(horizon, EXPIRED_PER_COMMAND_MAX + self.keys.saturating_sub(keys_max));
         let session = self.open.get(&envelope.session);
         match session.map(|session| session.replies.state_of(envelope.number, session.head.acked_below)) {
             Some(RequestState::Executed(reply)) => return Some(Outcome::Repeated(reply.clone())),
@@ -120,6 +142,7 @@ impl Sessions {
         }
         let acked_below = envelope.acked_below.max(before.map_or(0, |head| head.acked_below));
         self.set_head(id, Head { last_active: now, ttl_ms: envelope.ttl_ms.saturating_add(AGE_MAX_MS), acked_below });
+        self.timers.on_renewal(now);
         self.modified.on_put(id, HEAD, before.is_none());
         self.remove_replies(id, acked_below);
         let room = match Format::of(envelope.version) {
@@ -168,6 +191,9 @@ impl Sessions {
 
     /// Adds the changes since the last call to `batch`.
     pub(super) fn take_changes(&mut self, batch: &mut TableBatch) -> Result<(), MachineError> {
+        if std::mem::take(&mut self.are_ages_modified) {
+            batch.put(SESSIONS, AGES_KEY, codec::encode(&self.ages)?);
+        }
         for (id, number) in std::mem::take(&mut self.modified.0).into_keys() {
             let session = self.open.get(&id);
             let value = match number {
@@ -182,7 +208,8 @@ impl Sessions {
     }
 
     pub(super) fn load(tables: &dyn Tables) -> Result<Sessions, MachineError> {
-        let (mut sessions, mut outcome) = (Sessions::default(), Ok(()));
+        let (mut sessions, mut outcome) =
+            (Sessions { timers: RenewalTimers::after_load(), ..Sessions::default() }, Ok(()));
         tables.scan(SESSIONS, &[], None, &mut |key, value| {
             outcome = sessions.load_record(key, value);
             if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -191,6 +218,10 @@ impl Sessions {
     }
 
     fn load_record(&mut self, key: &[u8], value: &[u8]) -> Result<(), MachineError> {
+        if key == AGES_KEY {
+            self.ages = codec::decode(value)?;
+            return Ok(());
+        }
         let (id, number) = key.split_last_chunk().unwrap_or((&[], &[0; 8]));
         let id = codec::decode(id)?;
         match u64::from_be_bytes(*number) {

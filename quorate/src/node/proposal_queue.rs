@@ -59,7 +59,12 @@ impl Shared {
         let Some(deadline) = batch.iter().map(|queued| queued.deadline).min() else { return };
         let (progress, commands) = (&self.proposer.progress, batch.iter().map(Queued::command).collect());
         let checksum = progress.build.checksum(batch.iter().map(|queued| queued.encoded.exact_hash));
-        let terms = Terms { keys_max: progress.keys_max(), version: progress.build.version, checksum };
+        let terms = Terms {
+            keys_max: progress.keys_max(),
+            version: progress.build.version,
+            checksum,
+            ages: Some(*progress.ages.lock()),
+        };
         let encoded =
             CommandBatch { format: Format::default(), key_ttl_ms: self.key_ttl_ms(), terms, commands }.encode();
         let proposal = self.as_member(self.propose_in_session(encoded, batch.len(), deadline));

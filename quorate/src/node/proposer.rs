@@ -197,7 +197,12 @@ impl Shared {
                 Ok(Outcome::Expired) if is_in_doubt && since.elapsed() > AGE_MAX / 2 => return Err(unknown()),
                 // This node had not seen a recent log time, as in a cluster that was idle.
                 Ok(Outcome::Expired) if Instant::now() < deadline => {
-                    envelope.created = self.proposer.progress.log_time();
+                    let progress = &self.proposer.progress;
+                    let Some(mut batch) = CommandBatch::of(&envelope) else {
+                        unreachable!("this node has encoded the batch")
+                    };
+                    batch.terms.ages = Some(*progress.ages.lock());
+                    (envelope.command, envelope.created) = (batch.encode(), progress.log_time());
                     continue;
                 }
                 Ok(outcome) => match reply_of(outcome, KEYS_MAX as u64) {

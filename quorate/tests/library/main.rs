@@ -48,6 +48,7 @@ mod exactly_once;
 mod founders;
 mod large_replies;
 mod leadership;
+mod log_time;
 mod read_modes;
 mod simulation;
 mod transports;

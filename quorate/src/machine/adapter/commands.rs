@@ -69,7 +69,7 @@ impl Adapter {
         terms: Terms,
         execute: impl FnOnce(&mut Adapter) -> Result<Option<Vec<u8>>, MachineError>,
     ) -> Result<Outcome, MachineError> {
-        if let Some(outcome) = self.sessions.refuse(envelope, terms.keys_max, self.applied.log_time) {
+        if let Some(outcome) = self.sessions.refuse(envelope, terms, self.applied.log_time) {
             return Ok(outcome);
         }
         let reply = compact(execute(self)?);

@@ -1,5 +1,9 @@
 //! Each command is executed once, and the sessions stay bounded.
 
+use std::time::Duration;
+
+use consensus_api::session::AgeBound;
+
 use super::batches::batch_with;
 use super::*;
 use crate::machine::sessions::{REPLY_BYTES_MAX, Sessions};
@@ -53,8 +57,8 @@ fn at_the_limit_on_bytes_a_command_of_an_old_format_is_remembered_without_its_re
     let [first, second] = ["k", "l"].map(|key| keyed(key, &""));
     sessions.record(&first, &large, now);
     sessions.record(&second, &reply(&"a".repeat(32)), now);
-    assert!(sessions.refuse(&first, KEYS_MAX as u32, now) == Some(Outcome::Repeated(large)));
-    assert_eq!(sessions.refuse(&second, KEYS_MAX as u32, now), Some(Outcome::Repeated(None)));
+    assert!(sessions.refuse(&first, Terms::default(), now) == Some(Outcome::Repeated(large)));
+    assert_eq!(sessions.refuse(&second, Terms::default(), now), Some(Outcome::Repeated(None)));
 }
 
 #[test]
@@ -66,10 +70,32 @@ fn at_the_limit_on_keys_only_new_keys_are_refused_until_one_expires() {
         sessions.record(&envelope, &None, now);
     }
     let outcomes =
-        [keyed("new", &""), envelope, numbered(1, 1, "")].map(|it| sessions.refuse(&it, KEYS_MAX as u32, now));
+        [keyed("new", &""), envelope, numbered(1, 1, "")].map(|it| sessions.refuse(&it, Terms::default(), now));
     assert_eq!(outcomes, [Some(Outcome::Full), Some(Outcome::Repeated(None)), None]);
     let later = LogTime { millis: AGE_MAX_MS + 1 };
-    assert_eq!(sessions.refuse(&Envelope { created: later, ..keyed("new", &"") }, KEYS_MAX as u32, later), None);
+    assert_eq!(sessions.refuse(&Envelope { created: later, ..keyed("new", &"") }, Terms::default(), later), None);
+}
+
+/// A follower whose clock lags has stamped the command, and the leader stamps the next entry.
+#[test]
+fn a_key_outlives_a_jump_of_the_log_time_and_expires_by_the_timers_also_after_a_restart() {
+    let (tables, half) = (MemoryTables::default(), AGE_MAX / 2);
+    let (mut sessions, first) = (Sessions::default(), keyed("k", &""));
+    sessions.record(&first, &None, LogTime::default());
+    let repeat = |sessions: &mut Sessions, elapsed, millis| {
+        let now = LogTime { millis };
+        let terms = Terms { ages: Some(sessions.advance_timers(elapsed, now)), ..Terms::default() };
+        sessions.refuse(&Envelope { created: now, ..first.clone() }, terms, now)
+    };
+    assert_eq!(repeat(&mut sessions, Duration::ZERO, 10 * AGE_MAX_MS), Some(Outcome::Repeated(None)));
+    assert_eq!(repeat(&mut sessions, half, 11 * AGE_MAX_MS), Some(Outcome::Repeated(None)));
+    let mut batch = consensus_api::TableBatch::default();
+    sessions.take_changes(&mut batch).unwrap();
+    tables.write(batch).unwrap();
+    let mut sessions = Sessions::load(&tables).unwrap();
+    assert_eq!(repeat(&mut sessions, Duration::ZERO, 11 * AGE_MAX_MS), Some(Outcome::Repeated(None)));
+    assert_eq!(repeat(&mut sessions, half, 12 * AGE_MAX_MS), Some(Outcome::Repeated(None)));
+    assert_eq!(repeat(&mut sessions, Duration::from_millis(1), 12 * AGE_MAX_MS), None);
 }
 
 /// Replies with this many bytes.
@@ -88,7 +114,8 @@ impl<const BYTES: usize> InMemoryStateMachine for Wordy<BYTES> {
 /// Submits an entry with one key, and returns the kind of its outcome, and whether that has a reply.
 fn submit_key<M: Machine>(node: &mut Node<M>, mark: u32, keys_max: u32, key: u64) -> (&'static str, bool) {
     let (number, created) = (node.stored().position.index.0 + 1, LogTime { millis: node.millis });
-    let entry = batch_with(mark, Terms { keys_max, ..Terms::default() }, number, &[(&key.to_string(), ())]);
+    let ages = Some(AgeBound { renewed_before: created, horizon: created });
+    let entry = batch_with(mark, Terms { keys_max, ages, ..Terms::default() }, number, &[(&key.to_string(), ())]);
     let Outcome::Executed(Some(all)) = node.submit(&Envelope { created, ..entry }) else { panic!() };
     match Outcome::all_in(&all.0).next().unwrap() {
         Outcome::Executed(reply) => ("executed", reply.is_some()),
