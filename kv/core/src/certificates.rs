@@ -40,7 +40,7 @@ impl Loaded {
     fn new(node: NodeTls) -> Result<Arc<Loaded>, TransportError> {
         let acceptor = Arc::new(node.acceptor_config(&[b"http/1.1", b"http/1.0"])?).into();
         let http2_acceptor = Arc::new(node.acceptor_config(&[b"h2", b"http/1.1", b"http/1.0"])?).into();
-        let mut native = node.acceptor_config(&[wire::EXTENDED_ALPN, wire::ALPN])?;
+        let mut native = node.acceptor_config(&[wire::ALPN, wire::REFUSED_ALPN])?;
         native.max_fragment_size = Some(wire::RECORD_BYTES_MAX);
         Ok(Arc::new(Loaded { node, acceptor, http2_acceptor, native_acceptor: Arc::new(native).into() }))
     }

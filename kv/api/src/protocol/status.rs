@@ -101,9 +101,7 @@ pub struct StatusReply {
     /// Every engine option that this node accepts.
     #[serde(default)]
     pub engine_options: Vec<EngineOptionReply>,
-    /// What this node has measured. A node of version 0.1 reports nothing.
-    #[serde(default)]
-    #[cfg_attr(feature = "schema", schemars(skip_serializing_if = "crate::schema::is_optional"))]
+    /// What this node has measured.
     pub placement: PlacementReply,
     /// The state of local reads, if the cluster has them.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -32,7 +32,7 @@ pub struct ClientHello {
 pub enum Purpose {
     /// The connection carries [`Requests`](super::Requests).
     Requests,
-    /// The connection carries one watch, which begins with a [`WatchRequest`](super::WatchRequest).
+    /// The connection carries [watches](super::shared_watches).
     Watch,
 }
 

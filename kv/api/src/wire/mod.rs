@@ -1,10 +1,10 @@
 //! The native client protocol: frames over TLS on TCP, at the same port number as the peers' UDP port.
 //!
 //! ```text
-//!   a connection, ALPN "quorate-client/1"
+//!   a connection, ALPN "quorate-client/2"
 //!   client: hello, which names the purpose         node: hello, or a rejection
 //!   ├─ for requests   client: frames of requests   node: frames of responses, in any order, and other messages
-//!   └─ for a watch    client: one WatchRequest     node: frames of changes in order of revisions
+//!   └─ for watches    client: starts and cancels   node: frames of changes; see `shared_watches`
 //!
 //!   hello   "Qc" │ version u8 │ 0 │ length u16 LE │ body          never changes
 //!   frame   length u32 LE │ body                                  the body is encoded by `consensus_api::codec`
@@ -21,12 +21,8 @@
 //! A node accepts at most [`Welcome::window`] outstanding requests and stops reading beyond that; TCP's flow control
 //! then slows the client down. An oversized or malformed frame closes the connection with a reason.
 //!
-//! If both sides offer [`EXTENDED_ALPN`], the protocol differs in three ways:
-//!
-//! - A connection for watches carries [many watches](shared_watches).
-//! - The node announces [changes of the members](ServerMessage::Members).
-//! - The client's hello and the node's welcome are each followed by an `Option<Secret>` in the format of a hello. It is a
-//!   [password ticket](crate::protocol::TICKET_HEADER).
+//! The client's hello and the node's welcome are each followed by an `Option<Secret>` in the format of a hello. It is a
+//! [password ticket](crate::protocol::TICKET_HEADER).
 
 mod frame;
 pub mod hello;
@@ -43,9 +39,10 @@ use crate::watch_position::WatchPosition;
 use crate::{Change, Item, KeyRange, Reply, ScanPage};
 
 /// The protocol's name in the TLS handshake.
-pub const ALPN: &[u8] = b"quorate-client/1";
-/// The name of the protocol with its extensions.
-pub const EXTENDED_ALPN: &[u8] = b"quorate-client/2";
+pub const ALPN: &[u8] = b"quorate-client/2";
+/// The name that clients of version 0.1 offer. A node completes their handshake only to tell them to upgrade, which an alert
+/// of TLS cannot say.
+pub const REFUSED_ALPN: &[u8] = b"quorate-client/1";
 /// The version of hellos and frames.
 pub const PROTOCOL_VERSION: u8 = 6;
 /// The maximum size of a TLS record in bytes. A record can be read only once it is complete, so on a slow link a large
@@ -129,7 +126,7 @@ pub enum ServerMessage {
     Busy,
     /// The node closes the connection for this reason. Outstanding writes may have been applied.
     Closed(String),
-    /// The addresses of the members have changed. A node sends this message only with [`EXTENDED_ALPN`].
+    /// The addresses of the members have changed.
     Members(Vec<String>),
 }
 
@@ -165,7 +162,7 @@ pub struct Failure {
     pub message: String,
 }
 
-/// The only frame that a client sends on a watch's connection.
+/// What a client asks to watch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WatchRequest {
     /// The keys to watch.
@@ -174,7 +171,7 @@ pub struct WatchRequest {
     pub from: Option<WatchPosition>,
 }
 
-/// A frame that a node sends on a watch's connection.
+/// A frame that a node sends for a watch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WatchEvent {
     /// The watch has started. This is the first event.

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use consensus_api::ClusterId;
 use kv_api::Secret;
-use kv_api::wire::EXTENDED_ALPN;
 use parking_lot::Mutex;
 use runtime::net::TcpStream;
 use runtime::time::{Instant, timeout};
@@ -20,7 +19,6 @@ use rustls::{AlertDescription, CertificateError};
 use rustls_pki_types::ServerName;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::sync::Semaphore;
 use tokio_rustls::TlsConnector;
 
 use super::distances::round_trip_by_kernel;
@@ -42,9 +40,6 @@ const NODE_DELAY: Duration = Duration::from_millis(50);
 const BALANCER_DELAYS_MS: [u64; 5] = [0, 150, 300, 600, 1200];
 /// The minimum time limit for hellos with credentials: the node may hash a password, and ask the leader.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// The maximum number of watches that connect at a time. Hundreds of handshakes at once would delay the node's response
-/// to a probe, so that the client would leave the node, and all its watches would connect again.
-const WATCH_DIALS_MAX: usize = 4;
 
 pub(super) type Stream = tokio_rustls::client::TlsStream<TcpStream>;
 
@@ -72,7 +67,7 @@ impl DialError {
 
 /// An IP address of a node, and the host under which the client has found it.
 #[derive(Clone, Debug)]
-pub(super) struct Target {
+struct Target {
     socket: SocketAddr,
     /// A node's certificate must be valid for this host, unless it names the node.
     host: ServerName<'static>,
@@ -90,16 +85,10 @@ impl Target {
 #[derive(Debug)]
 pub(super) struct Connected {
     pub(super) stream: Stream,
-    pub(super) target: Target,
     /// The duration of the TLS handshake. That of TCP's would be too short behind a proxy.
     pub(super) round_trip: Duration,
     /// The round trip of TCP's handshake. A node behind a proxy counts as near.
     pub(super) distance: Duration,
-}
-
-/// Returns whether the node speaks the extended protocol on this connection.
-pub(super) fn is_extended(stream: &Stream) -> bool {
-    stream.get_ref().1.alpn_protocol() == Some(EXTENDED_ALPN)
 }
 
 /// A connection whose hellos were exchanged.
@@ -116,7 +105,6 @@ pub(super) struct Dialer {
     ticket: Mutex<Option<Secret>>,
     /// The members that the last node has named. Any other address may be a load balancer.
     members: Mutex<Option<Vec<String>>>,
-    watch_dials: Semaphore,
 }
 
 impl Dialer {
@@ -128,7 +116,6 @@ impl Dialer {
             resolver: Resolver::default(),
             ticket: Mutex::default(),
             members: Mutex::default(),
-            watch_dials: Semaphore::new(WATCH_DIALS_MAX),
         }
     }
 
@@ -140,27 +127,14 @@ impl Dialer {
         cluster: Option<ClusterId>,
         purpose: Purpose,
     ) -> (String, Result<Dialed, DialError>) {
-        let mut config = self.tls.config(EXTENDED_ALPN).await;
-        config.alpn_protocols.extend((purpose == Purpose::Requests).then(|| ALPN.to_vec()));
-        let connector = connector_of(config);
+        let mut config = self.tls.config(ALPN).await;
+        config.max_fragment_size = Some(RECORD_BYTES_MAX);
+        let connector = TlsConnector::from(Arc::new(config));
         let attempts = addresses.iter().map(|address| self.resolve_and_connect(&connector, address)).collect();
         let (position, connected) = first_success(attempts, NODE_DELAY).await;
         let address = addresses.get(position).cloned().unwrap_or_default();
-        let outcome = async { self.greet(&address, connected?, cluster, purpose, &[]).await }.await;
+        let outcome = async { self.greet(&address, connected?, cluster, purpose).await }.await;
         (address, outcome)
-    }
-
-    /// Opens the connection of a single watch at a node of version 0.1, and sends the frame with its request.
-    pub(super) async fn dial_watch(
-        &self,
-        target: Target,
-        cluster: ClusterId,
-        request: &[u8],
-    ) -> Result<Stream, DialError> {
-        // The semaphore is never closed.
-        let (_permit, address) = (self.watch_dials.acquire().await, target.socket.to_string());
-        let connected = self.connect(&connector_of(self.tls.config(ALPN).await), &address, target).await?;
-        Ok(self.greet(&address, connected, Some(cluster), Purpose::Watch, request).await?.0.stream)
     }
 
     /// Resolves `host:port`, and completes a handshake with one of its addresses.
@@ -188,31 +162,27 @@ impl Dialer {
         let dialed_at = Instant::now();
         let socket = self.step(address, TcpStream::connect(target.socket)).await?;
         let (began, by_kernel) = (Instant::now(), round_trip_by_kernel(&socket));
-        let stream = self.step(address, connector.connect(target.host.clone(), socket)).await?;
+        let stream = self.step(address, connector.connect(target.host, socket)).await?;
         let round_trip = began.elapsed();
-        Ok(Connected { stream, target, round_trip, distance: by_kernel.unwrap_or(round_trip.min(began - dialed_at)) })
+        Ok(Connected { stream, round_trip, distance: by_kernel.unwrap_or(round_trip.min(began - dialed_at)) })
     }
 
     async fn step<T>(&self, address: &str, step: impl Future<Output = io::Result<T>>) -> Result<T, DialError> {
         timeout(self.step_timeout, step).await.map_err(|_| late(address))?.map_err(|error| failed(address, &error))
     }
 
-    /// Sends the hello and `first_frame`, and reads the node's hello.
+    /// Sends the hello, and reads the node's hello.
     async fn greet(
         &self,
         address: &str,
         mut connected: Connected,
         cluster: Option<ClusterId>,
         purpose: Purpose,
-        first_frame: &[u8],
     ) -> Result<Dialed, DialError> {
         let ours = ClientHello { cluster, credentials: self.credentials.clone(), purpose };
         let limit = if ours.credentials.is_some() { self.step_timeout.max(LOGIN_TIMEOUT) } else { self.step_timeout };
         let mut bytes = hello::encode(&ours).map_err(DialError::Hello)?;
-        if is_extended(&connected.stream) {
-            bytes.extend(hello::encode(&*self.ticket.lock()).map_err(DialError::Hello)?);
-        }
-        bytes.extend(first_frame);
+        bytes.extend(hello::encode(&*self.ticket.lock()).map_err(DialError::Hello)?);
         let exchanged = timeout(limit, self.exchange_hellos(address, &mut connected.stream, &bytes)).await;
         let rejection = match exchanged.map_err(|_| late(address))?? {
             ServerHello::Welcome(welcome) => match cluster.filter(|client| *client != welcome.cluster) {
@@ -235,7 +205,7 @@ impl Dialer {
         stream.write_all(ours).await.map_err(lost)?;
         stream.flush().await.map_err(lost)?;
         let theirs = read_hello(address, stream).await?;
-        if matches!(theirs, ServerHello::Welcome(_)) && is_extended(stream) {
+        if matches!(theirs, ServerHello::Welcome(_)) {
             let ticket = read_hello(address, stream).await?;
             *self.ticket.lock() = ticket;
         }
@@ -256,11 +226,6 @@ async fn first_success(
     let failure = failures.into_iter().min_by_key(|(_, error)| !matches!(error, DialError::Tls(_)));
     let (position, error) = failure.unwrap_or_else(|| (0, DialError::Unreachable("there is no address".to_owned())));
     (position, Err(error))
-}
-
-fn connector_of(mut config: rustls::ClientConfig) -> TlsConnector {
-    config.max_fragment_size = Some(RECORD_BYTES_MAX);
-    TlsConnector::from(Arc::new(config))
 }
 
 async fn read_hello<T: DeserializeOwned>(address: &str, stream: &mut Stream) -> Result<T, DialError> {

@@ -26,7 +26,7 @@ use tokio::sync::{Notify, watch};
 
 use super::addresses::Addresses;
 use super::clock;
-use super::dial::{Dialer, Target};
+use super::dial::Dialer;
 use super::distances::{Distances, SearchTimer};
 use super::error::ClientError;
 use super::link::Link;
@@ -39,20 +39,11 @@ use dialing::Attempt;
 /// How long a running node may leave all requests outstanding, beyond four times its usual wait.
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// The node of the active link.
-#[derive(Clone, Debug)]
-pub(super) struct ActiveNode {
-    pub(super) link: LinkId,
-    pub(super) target: Target,
-    pub(super) cluster: ClusterId,
-    /// Whether the node lets watches share a connection.
-    pub(super) is_extended: bool,
-}
-
 /// The part of the driver's state that the rest of the client can observe.
 #[derive(Clone, Debug, Default)]
 pub(super) struct DriverStatus {
-    pub(super) connection: Option<ActiveNode>,
+    /// The cluster of the active link, if there is such a link.
+    pub(super) connection: Option<ClusterId>,
     /// The endpoints and the known members.
     pub(super) addresses: Arc<[String]>,
     /// The open session.

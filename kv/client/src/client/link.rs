@@ -10,7 +10,7 @@ use std::task::{Context, Poll, ready};
 use runtime::time::Instant;
 use tokio::io::{AsyncReadExt, AsyncWrite};
 
-use super::dial::{Connected, Dialed, Stream, Target, describe};
+use super::dial::{Connected, Dialed, Stream, describe};
 use super::leader_loss::LeaderLoss;
 use super::leader_loss::QUICK_RETURNS_MAX;
 use super::liveness::{Liveness, StallTolerance};
@@ -23,8 +23,6 @@ pub(super) struct Link {
     pub(super) id: LinkId,
     /// The address that was dialed.
     pub(super) address: String,
-    /// The address that `address` has resolved to.
-    pub(super) target: Target,
     pub(super) welcome: Welcome,
     pub(super) liveness: Liveness,
     /// Whether the last responses said that the node cannot serve requests.
@@ -45,11 +43,10 @@ pub(super) struct Link {
 
 impl Link {
     pub(super) fn new(id: LinkId, address: String, dialed: Dialed, now: Instant) -> Link {
-        let (Connected { stream, target, round_trip, .. }, welcome) = dialed;
+        let (Connected { stream, round_trip, .. }, welcome) = dialed;
         Link {
             id,
             address,
-            target,
             leader_loss: LeaderLoss::new(&welcome, now),
             welcome,
             liveness: Liveness::new(round_trip, now),
@@ -80,10 +77,6 @@ impl Link {
     /// Returns whether the dialed address is not that of a member.
     pub(super) fn may_be_balanced(&self) -> bool {
         !self.welcome.members.contains(&self.address)
-    }
-
-    pub(super) fn is_extended(&self) -> bool {
-        super::dial::is_extended(&self.stream)
     }
 
     /// Returns whether the last frame is written.

@@ -11,8 +11,6 @@ use super::dial::DialError;
 pub(super) enum StreamEnd {
     /// The watch can resume.
     Interrupted(String),
-    /// The node is partitioned from the leader, so the watch must resume at another node.
-    CutOff(String),
     /// The node has too many watches. Retry for a while.
     Full(String),
     /// The watch cannot continue.
@@ -25,7 +23,6 @@ impl From<Failure> for StreamEnd {
     fn from(Failure { code, message }: Failure) -> StreamEnd {
         match code {
             ErrorCode::TooBusy => StreamEnd::Full(message),
-            ErrorCode::NoLeader | ErrorCode::NoQuorum => StreamEnd::CutOff(message),
             code if code.is_transient() => StreamEnd::Interrupted(message),
             ErrorCode::TooLarge => StreamEnd::Failed(ClientError::TooLarge { message }),
             ErrorCode::BadInput => StreamEnd::Failed(ClientError::BadInput { message }),

@@ -10,31 +10,28 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use consensus_api::ClusterId;
 use futures_core::Stream;
 use kv_api::{Change, KeyRange};
 use runtime::random;
 use runtime::task::AbortOnDrop;
 use runtime::time::Instant;
 use runtime::time::timeout;
-use tokio::io::AsyncReadExt;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::dial::{Stream as TlsStream, describe};
-use super::driver::{ActiveNode, DriverStatus};
+use super::driver::DriverStatus;
 use super::request_tracker::RETRY_BACKOFF;
 use super::stream_end::StreamEnd;
 use super::watch_link::WatchLink;
 use super::{CLOSED, Client, ClientError};
 use crate::WatchPosition;
 use crate::error::without_advice;
-use crate::wire::{FrameReader, WatchEvent, WatchRequest, append_frame};
+use crate::wire::{WatchEvent, WatchRequest};
 
 /// The maximum number of undelivered changes. At this limit the client stops reading the stream.
 const UNREAD_MAX: usize = 256;
 /// The maximum size of the bounds that are sent to a node, which has a lower limit of its own.
 const RANGE_BYTES_MAX: usize = 60 << 10;
-/// The time without a byte after which the watch's connection counts as lost. A node sends its progress every 5 s.
-const SILENCE_MAX: Duration = Duration::from_secs(15);
 
 /// A change with the position after it. An error is the last item.
 type WatchItem = Result<(Change, WatchPosition), ClientError>;
@@ -165,7 +162,7 @@ struct WatchTask {
     interruption: watch::Sender<String>,
     /// The time since which nodes have reported too many watches.
     full_since: Option<Instant>,
-    /// The shared connection, once the watch has used one.
+    /// The shared connection, once the watch has used it.
     link: Option<Arc<WatchLink>>,
     /// How long to wait for a node with capacity for the watch, or for a node of this cluster.
     start_timeout: Duration,
@@ -178,25 +175,18 @@ impl WatchTask {
         self.client.inner.submissions.notify();
         let mut attempts = 0;
         loop {
-            let node = match self.connection().await {
-                Some(Ok(node)) => node,
+            let cluster = match self.connection().await {
+                Some(Ok(cluster)) => cluster,
                 Some(Err(error)) => return self.fail(error).await,
                 None => return,
             };
             let (before, since) = (self.position, Instant::now());
             let mut connections = self.connections.clone();
-            let (link, is_shared) = (node.link, node.is_extended);
-            let is_replaced = |status: &DriverStatus| {
-                !is_shared && status.connection.as_ref().is_some_and(|active| active.link != link)
-            };
             let end = tokio::select! {
                 biased;
-                end = self.read_stream(node) => end,
-                // A connection without probes follows the client: the old node may be silent, and then never ends the stream.
-                is_open = async { connections.wait_for(is_replaced).await.is_ok() } => match is_open {
-                    true => continue,
-                    false => return,
-                },
+                end = self.read_stream(cluster) => end,
+                // The status ends with the driver, when the client is closed.
+                () = async { while connections.changed().await.is_ok() {} } => return,
             };
             // After progress, start again with the shortest delay.
             if self.position != before || since.elapsed() > RETRY_BACKOFF.max {
@@ -213,12 +203,7 @@ impl WatchTask {
                     // Fail now if the timeout would expire during the delay.
                     (since.elapsed() + pause >= self.start_timeout).then_some(ClientError::TooManyWatches { message })
                 }
-                StreamEnd::CutOff(reason) if !is_shared => {
-                    tracing::debug!(reason, "watch interrupted");
-                    Box::pin(self.find_working_node()).await;
-                    None
-                }
-                StreamEnd::Interrupted(reason) | StreamEnd::CutOff(reason) => {
+                StreamEnd::Interrupted(reason) => {
                     tracing::debug!(reason, "watch interrupted");
                     self.interruption.send_replace(format!("no node started the watch: {}", without_advice(&reason)));
                     None
@@ -239,7 +224,7 @@ impl WatchTask {
     /// `start_timeout` and the last node denied access or was incompatible. For example, the node's cluster may have
     /// been restored from a backup of the original cluster, which is gone. A running watch fails at once if a node
     /// denies access.
-    async fn connection(&mut self) -> Option<Result<ActiveNode, ClientError>> {
+    async fn connection(&mut self) -> Option<Result<ClusterId, ClientError>> {
         loop {
             // A denial is newer than the watch if the watch has started, because each connection clears the failure.
             let has_started = self.started.is_none();
@@ -249,23 +234,12 @@ impl WatchTask {
             });
             if let Ok(decided) = timeout(self.start_timeout, decided).await {
                 let status = decided.ok()?;
-                return status.connection.clone().map(Ok).or(status.failure.clone().map(Err));
+                return status.connection.map(Ok).or(status.failure.clone().map(Err));
             }
             let failure = self.connections.borrow().failure.clone();
             if let Some(error @ (ClientError::Incompatible { .. } | ClientError::Denied { .. })) = failure {
                 return Some(Err(error));
             }
-        }
-    }
-
-    /// Reads a key, which makes the client leave a node that rejects requests; a watch alone would not. Returns once a
-    /// node has responded, or the request has failed.
-    async fn find_working_node(&self) {
-        tokio::select! {
-            biased;
-            // The result does not matter. If the read fails, it is repeated after the next attempt to watch.
-            _ = self.client.get("watch") => {}
-            () = self.changes.closed() => {}
         }
     }
 
@@ -277,15 +251,11 @@ impl WatchTask {
         };
     }
 
-    /// Delivers the changes of one stream. This method is cancel-safe.
-    async fn read_stream(&mut self, node: ActiveNode) -> StreamEnd {
-        if !node.is_extended {
-            self.link = None;
-            return Box::pin(self.read_own_connection(node)).await;
-        }
+    /// Delivers the changes of one stream.
+    async fn read_stream(&mut self, cluster: ClusterId) -> StreamEnd {
         let inner = &self.client.inner;
         let link =
-            self.link.get_or_insert_with(|| inner.watch_links.select(&inner.dialer, &inner.status, node.cluster));
+            self.link.get_or_insert_with(|| inner.watch_links.select(&inner.dialer, &inner.status, cluster));
         let mut events = link.subscribe(WatchRequest { range: self.range.clone(), from: self.position });
         loop {
             let end = match events.next().await {
@@ -296,37 +266,6 @@ impl WatchTask {
                 return end;
             }
         }
-    }
-
-    /// Reads from a node of version 0.1, which needs a connection for each watch.
-    async fn read_own_connection(&mut self, node: ActiveNode) -> StreamEnd {
-        let mut stream = match self.open(node).await {
-            Ok(stream) => stream,
-            Err(end) => return end,
-        };
-        let mut frames = FrameReader::new();
-        loop {
-            match frames.next_message() {
-                Ok(Some(event)) => match self.on_event(event).await {
-                    Some(end) => return end,
-                    None => continue,
-                },
-                Ok(None) => {}
-                Err(error) => return StreamEnd::Interrupted(error.to_string()),
-            }
-            match timeout(SILENCE_MAX, stream.read_buf(frames.space())).await {
-                Ok(Ok(1..)) => {}
-                Ok(Ok(0)) => return StreamEnd::Interrupted("the node ended the watch".to_owned()),
-                Ok(Err(error)) => return StreamEnd::Interrupted(describe(&error)),
-                Err(_) => return StreamEnd::Interrupted("the node sent no progress".to_owned()),
-            }
-        }
-    }
-
-    async fn open(&self, node: ActiveNode) -> Result<TlsStream, StreamEnd> {
-        let (request, mut frame) = (WatchRequest { range: self.range.clone(), from: self.position }, Vec::new());
-        append_frame(&request, &mut frame).map_err(|error| StreamEnd::Interrupted(error.to_string()))?;
-        self.client.inner.dialer.dial_watch(node.target, node.cluster, &frame).await.map_err(StreamEnd::from)
     }
 
     async fn on_event(&mut self, event: WatchEvent) -> Option<StreamEnd> {

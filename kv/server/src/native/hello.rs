@@ -1,5 +1,6 @@
 //! The exchange of hellos with a client.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ use super::view::View;
 const TIMEOUT: Duration = Duration::from_secs(5);
 const TOO_MANY_CLIENTS: &str = "too many clients are connected for the node's file limit, --connections-per-address or the \
                                 share of one user; close some, or try another node";
+const TOO_OLD: &str = "this node does not serve clients of version 0.1; build the client with kv-client 0.2 or later";
 
 /// A client that is served.
 pub(super) struct Greeted {
@@ -37,21 +39,18 @@ pub(super) async fn exchange(
     caller: Caller,
     counted: &Arc<Connection>,
     stream: &mut dyn Stream,
-    is_extended: bool,
 ) -> Result<Greeted, HelloError> {
     let admitting = async {
         let hello = hello::decode(&read_body(stream).await?)?;
-        let ticket = if is_extended { hello::decode(&read_body(stream).await?)? } else { None };
+        let ticket = hello::decode(&read_body(stream).await?)?;
         Ok(admit(service, caller, counted, hello, ticket).await)
     };
     let (response, error) = match timeout(TIMEOUT, admitting).await.map_err(HelloError::lost)? {
         Ok(Ok(greeted)) => {
-            let mut welcome = hello::encode(&ServerHello::Welcome(welcome(service, is_extended)))?;
-            if is_extended {
-                // A long chain of certificates may not fit. The client then does without a ticket.
-                let ticket = hello::encode(&service.auth().issue_ticket(&greeted.principal));
-                welcome.extend(ticket.or_else(|_| hello::encode(&None::<Secret>))?);
-            }
+            let mut welcome = hello::encode(&ServerHello::Welcome(welcome(service)))?;
+            // A long chain of certificates may not fit. The client then does without a ticket.
+            let ticket = hello::encode(&service.auth().issue_ticket(&greeted.principal));
+            welcome.extend(ticket.or_else(|_| hello::encode(&None::<Secret>))?);
             write_all(stream, &welcome).await.map_err(HelloError::lost)?;
             return Ok(greeted);
         }
@@ -69,6 +68,14 @@ pub(super) async fn exchange(
     };
     close_with(stream, &hello::encode(&response)?).await;
     Err(error)
+}
+
+/// Tells a client that has not offered [`ALPN`](kv_api::wire::ALPN) to upgrade. Of all responses, only this rejection makes
+/// such a client stop at once and show the message.
+pub(super) async fn refuse_other_protocol(from: IpAddr, stream: &mut dyn Stream) {
+    tracing::debug!(%from, error = TOO_OLD, "client not accepted");
+    let rejection = ServerHello::Rejected(HelloRejection::Unauthenticated { message: TOO_OLD.to_owned() });
+    close_with(stream, &hello::encode(&rejection).unwrap_or_default()).await;
 }
 
 /// Why a valid hello is not accepted.
@@ -111,14 +118,14 @@ async fn read_body(stream: &mut dyn Stream) -> Result<Vec<u8>, HelloError> {
     Ok(body)
 }
 
-fn welcome(service: &Service, is_extended: bool) -> Welcome {
+fn welcome(service: &Service) -> Welcome {
     let identity = service.settings().identity;
     let view = View::of(service);
     Welcome {
         node: identity.node,
         cluster: identity.cluster_id,
         engine: service.status().replica().engine_name,
-        leader: view.leader_for(is_extended),
+        leader: view.leader,
         members: view.members,
         // The cast is exact, because `WINDOW` is a small constant.
         window: WINDOW as u32,

@@ -22,13 +22,12 @@ mod shared_watches;
 mod tests;
 mod timing;
 mod view;
-mod watch;
 mod work;
 
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use kv_api::wire::{EXTENDED_ALPN, Failure, Purpose};
+use kv_api::wire::{ALPN, Failure, Purpose};
 use kv_core::listener::{Accepted, Handler, Listener};
 use kv_core::{Error, Service};
 use runtime::task::Handle;
@@ -76,11 +75,14 @@ pub fn spawn(
 
 /// Serves a client until it disconnects or the node stops.
 async fn serve(shared: Arc<Shared>, Accepted { mut stream, caller, alpn, counted, mut stopped }: Accepted) {
-    let (from, is_extended) = (caller.address, alpn == EXTENDED_ALPN);
-    let announcements = view::announcements(shared.view.subscribe(), is_extended);
+    let from = caller.address;
+    if alpn != ALPN {
+        return Box::pin(hello::refuse_other_protocol(from, &mut *stream)).await;
+    }
+    let announcements = view::announcements(shared.view.subscribe());
     let greeted = tokio::select! {
         biased;
-        greeted = Box::pin(hello::exchange(&shared.service, caller, &counted, &mut *stream, is_extended)) => greeted,
+        greeted = Box::pin(hello::exchange(&shared.service, caller, &counted, &mut *stream)) => greeted,
         _ = stopped.changed() => return,
     };
     let hello::Greeted { principal, purpose, busy: _busy } = match greeted {
@@ -89,13 +91,6 @@ async fn serve(shared: Arc<Shared>, Accepted { mut stream, caller, alpn, counted
     };
     match purpose {
         Purpose::Requests => connection::serve(shared.service.clone(), principal, stream, announcements, stopped).await,
-        Purpose::Watch if is_extended => {
-            Box::pin(shared_watches::serve(&shared, principal, stream, announcements, stopped)).await
-        }
-        Purpose::Watch => {
-            let serving = watch::serve(shared.service.clone(), principal, stream, stopped);
-            // A task fails only by a panic, which has been logged.
-            let _ = shared.watch_runtime.spawn(serving).abort_on_drop().await;
-        }
+        Purpose::Watch => Box::pin(shared_watches::serve(&shared, principal, stream, announcements, stopped)).await,
     }
 }

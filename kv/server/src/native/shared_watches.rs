@@ -17,20 +17,28 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
+use kv_api::protocol::ErrorCode;
 use kv_api::wire::shared_watches::{WATCHES_MAX, WINDOW_BYTES, WatchCommand, WatchMessage};
 use kv_api::wire::{FrameReader, ServerMessage, WatchEvent, WatchRequest, append_frame};
 use kv_core::auth::Principal;
 use kv_core::listener::Stream;
-use kv_core::watch::{WatchConnection, WatchSlot};
+use kv_core::metrics::{Interface, Operation, Outcome};
+use kv_core::watch::{Encoder, WatchConnection, WatchSlot, Watcher};
 use kv_core::{Error, Service};
 use runtime::task::{AbortOnDrop, Handle};
 use tokio::io::AsyncReadExt;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
-use super::Shared;
 use super::outgoing::write_all;
-use super::watch::{ENCODER, REQUEST_BYTES_MAX, encode, final_event, measured};
+use super::{Shared, failure};
 
+/// Sends all changes of a page in one frame.
+const ENCODER: Encoder = Encoder {
+    name: "frames",
+    encode: |_, changes, next| encode(&WatchEvent::Changes { changes, through: next.revision.saturating_sub(1) }),
+};
+/// The maximum size of a request, which is more than any valid range takes.
+const REQUEST_BYTES_MAX: usize = 64 << 10;
 /// The maximum size of the frames that wait for the socket. A larger frame waits alone, and is not copied.
 const OUTBOX_BYTES: usize = 32 << 10;
 /// The size of a frame's length, which flow control does not count.
@@ -208,4 +216,29 @@ impl Context {
         let _ = self.outbox.send((id, frame, share));
         (bytes - LENGTH_BYTES) as u64
     }
+}
+
+fn final_event(error: Error) -> WatchEvent {
+    match error {
+        Error::Compacted { first_revision } => WatchEvent::Compacted { first: first_revision },
+        error => WatchEvent::Failed(failure(error)),
+    }
+}
+
+/// Counts the start of a watch in the metrics.
+async fn measured(
+    service: &Service,
+    start: impl Future<Output = Result<Watcher, Error>>,
+) -> Result<Watcher, Error> {
+    let timer = service.metrics().start_timer(Interface::Native, Operation::Watch);
+    let started = start.await;
+    timer.stop(started.as_ref().map_or_else(|error| Outcome::of_status(error.code().status()), |_| Outcome::Ok));
+    started
+}
+
+fn encode(event: &WatchEvent) -> Result<Vec<u8>, Error> {
+    let mut frame = Vec::new();
+    // If this fails, it would fail on every node, so use an error code that the client does not retry.
+    append_frame(event, &mut frame).map_err(|error| Error::refused(ErrorCode::TooLarge, error))?;
+    Ok(frame)
 }

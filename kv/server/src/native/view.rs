@@ -16,8 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct View {
-    leader: Leader,
-    is_quorum_silent: bool,
+    pub(super) leader: Leader,
     pub(super) members: Vec<String>,
 }
 
@@ -25,17 +24,9 @@ impl View {
     pub(super) fn of(service: &Service) -> View {
         let ReplicaStatus { engine, is_quorum_silent, .. } = service.status().replica();
         let members = engine.membership.members.values().map(|member| member.address.clone());
-        View {
-            leader: leader(service, &engine),
-            is_quorum_silent,
-            members: members.take(WELCOME_MEMBERS_MAX).collect(),
-        }
-    }
-
-    /// Returns the leader to name to a client. A leader whose quorum is silent names none, so that its clients move. A client
-    /// of version 0.1 must not get that hint: the next follower would send it back, and it would then stay.
-    pub(super) fn leader_for(&self, is_extended: bool) -> Leader {
-        if self.is_quorum_silent && is_extended { Leader::default() } else { self.leader.clone() }
+        // A leader whose quorum is silent names no leader, so that its clients move.
+        let leader = if is_quorum_silent { Leader::default() } else { leader(service, &engine) };
+        View { leader, members: members.take(WELCOME_MEMBERS_MAX).collect() }
     }
 }
 
@@ -61,31 +52,14 @@ pub(super) async fn publish(service: &Service, view: &watch::Sender<View>) {
     }
 }
 
-/// Returns the messages that announce the later changes. Only the extended protocol announces the members.
-pub(super) fn announcements(mut view: watch::Receiver<View>, is_extended: bool) -> BoxStream<'static, ServerMessage> {
+/// Returns the messages that announce the later changes.
+pub(super) fn announcements(mut view: watch::Receiver<View>) -> BoxStream<'static, ServerMessage> {
     let members = view.borrow_and_update().members.clone();
-    let changes = stream::unfold((view, members), move |(mut view, known)| async move {
+    let changes = stream::unfold((view, members), |(mut view, known)| async move {
         view.changed().await.ok()?;
-        let current = view.borrow_and_update().clone();
-        let (leader, members) = (current.leader_for(is_extended), current.members);
-        let of_members = (is_extended && members != known).then(|| ServerMessage::Members(members.clone()));
+        let View { leader, members } = view.borrow_and_update().clone();
+        let of_members = (members != known).then(|| ServerMessage::Members(members.clone()));
         Some((stream::iter([ServerMessage::Leader(leader)].into_iter().chain(of_members)), (view, members)))
     });
     changes.flatten().boxed()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn only_a_client_of_the_extended_protocol_learns_of_a_silent_quorum() {
-        let leader = Leader { node: Some(consensus_api::NodeId(1)), address: None };
-        for (is_extended, named) in [(true, Leader::default()), (false, leader.clone())] {
-            let view = watch::Sender::new(View { leader: leader.clone(), ..View::default() });
-            let mut messages = announcements(view.subscribe(), is_extended);
-            view.send_modify(|view| view.is_quorum_silent = true);
-            assert_eq!(messages.next().await, Some(ServerMessage::Leader(named)));
-        }
-    }
 }

@@ -12,7 +12,7 @@ use futures_util::FutureExt;
 use runtime::task::AbortOnDrop;
 use runtime::time::Instant;
 
-use super::{ActiveNode, Driver};
+use super::Driver;
 use crate::backoff::Backoff;
 use crate::client::dial::{DialError, Dialed, Dialer};
 use crate::client::distances::Move;
@@ -353,12 +353,7 @@ impl Driver {
         self.set_leader(link.welcome.leader.clone());
         // The known nodes may all be removed from the cluster before this client hears of another leader.
         self.set_members(&link.welcome.members);
-        let connection = Some(ActiveNode {
-            link: link.id,
-            target: link.target.clone(),
-            cluster: link.welcome.cluster,
-            is_extended: link.is_extended(),
-        });
+        let connection = Some(link.welcome.cluster);
         self.active = Some(link);
         self.status.send_modify(|status| {
             (status.connection, status.failure, status.failures) = (connection, None, 0);

@@ -84,7 +84,7 @@ async fn a_watch_alone_leaves_a_silent_node() {
     };
     let (_watch, _stream) = tokio::join!(cluster.client.watch("", None), start);
     cluster.leader.fall_silent();
-    assert_eq!(cluster.accept_soon().await.watch().await.0.from, Some(at));
+    assert_eq!(cluster.followers[1].watches().next().await.0.from, Some(at));
 }
 
 #[tokio::test]

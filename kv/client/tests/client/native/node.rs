@@ -1,13 +1,15 @@
 //! A scripted node of the native protocol: it accepts connections, and the test answers each request.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use consensus_api::{ClusterId, EngineName, NodeId};
-use kv_api::{Command, Reply, SessionId};
+use kv_api::{Command, Reply, Secret, SessionId};
+use kv_client::wire::shared_watches::{WatchCommand, WatchMessage};
 use kv_client::wire::{
     ALPN, ClientHello, ClientRequest, ClientResponse, FrameReader, Leader, Purpose, Request, Requests, Response,
     ServerHello, ServerMessage, WatchEvent, WatchRequest, Welcome, append_frame, hello,
@@ -20,7 +22,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
@@ -127,11 +129,9 @@ impl Port {
         let (socket, _) = self.listener.accept().await?;
         socket.set_nodelay(true)?;
         let mut stream = self.acceptor.accept(socket).await?;
-        let mut prefix = [0; hello::PREFIX_BYTES];
-        stream.read_exact(&mut prefix).await?;
-        let mut body = vec![0; hello::body_bytes(prefix).unwrap()];
-        stream.read_exact(&mut body).await?;
-        Ok((stream, hello::decode(&body).unwrap()))
+        let hello = read_hello(&mut stream).await?;
+        let _ticket: Option<Secret> = read_hello(&mut stream).await?;
+        Ok((stream, hello))
     }
 
     /// Accepts a connection, and reads its hello. Skips the handshakes that the client has abandoned for another node.
@@ -144,6 +144,14 @@ impl Port {
             self.greeted.lock().extend(accepted);
         }
     }
+}
+
+async fn read_hello<T: serde::de::DeserializeOwned>(stream: &mut Stream) -> std::io::Result<T> {
+    let mut prefix = [0; hello::PREFIX_BYTES];
+    stream.read_exact(&mut prefix).await?;
+    let mut body = vec![0; hello::body_bytes(prefix).unwrap()];
+    stream.read_exact(&mut body).await?;
+    Ok(hello::decode(&body).unwrap())
 }
 
 pub struct FakeNode {
@@ -167,15 +175,17 @@ impl FakeNode {
         Leader { node: Some(NodeId(self.id)), address: Some(self.address.to_string()) }
     }
 
-    pub fn welcome(&self) -> ServerHello {
-        ServerHello::Welcome(Welcome {
+    /// Returns the encoded welcome, without a ticket.
+    pub fn welcome(&self) -> Vec<u8> {
+        let welcome = ServerHello::Welcome(Welcome {
             node: NodeId(self.id),
             cluster: self.cluster,
             engine: EngineName::new("any"),
             leader: self.leader.clone(),
             members: self.members.clone(),
             window: 100,
-        })
+        });
+        [hello::encode(&welcome).unwrap(), hello::encode(&None::<Secret>).unwrap()].concat()
     }
 
     /// Accepts a connection for requests, and reads its hello without responding.
@@ -195,12 +205,18 @@ impl FakeNode {
 
     /// Accepts a connection and exchanges hellos.
     pub async fn accept(&self) -> ClientLink {
-        let (mut stream, welcome) = (self.accept_raw().await.0, hello::encode(&self.welcome()).unwrap());
+        let (mut stream, welcome) = (self.accept_raw().await.0, self.welcome());
         write(&mut stream, &welcome).await;
         let ((receive, send), (arrived, requests)) = (tokio::io::split(stream), mpsc::unbounded_channel());
         let (send, mut reader) = (Arc::new(tokio::sync::Mutex::new(send)), JoinSet::new());
         reader.spawn(read_requests(self.port.clone(), receive, send.clone(), arrived));
-        ClientLink { port: self.port.clone(), welcome, send, requests, _reader: reader, sessions: 0 }
+        ClientLink { watches: self.watches(), send, requests, _reader: reader, sessions: 0 }
+    }
+
+    pub fn watches(&self) -> Watches {
+        let (started, starts) = mpsc::unbounded_channel();
+        let (port, welcome) = (self.port.clone(), self.welcome());
+        Watches { port, welcome, started, starts: starts.into(), readers: Mutex::default() }
     }
 }
 
@@ -243,10 +259,9 @@ async fn read_requests(
     }
 }
 
-/// The node's side of a connection. Dropping it closes the connection.
+/// The node's side of a connection. Dropping it closes the connection, and the connections of its watches.
 pub struct ClientLink {
-    port: Arc<Port>,
-    welcome: Vec<u8>,
+    watches: Watches,
     send: Sender,
     requests: mpsc::UnboundedReceiver<ClientRequest>,
     _reader: JoinSet<()>,
@@ -300,21 +315,71 @@ impl ClientLink {
 
     /// Accepts a watch at the node of this link.
     pub async fn watch(&self) -> (WatchRequest, WatchStream) {
-        let (mut stream, _) = self.port.accept(Purpose::Watch).await;
-        write(&mut stream, &self.welcome).await;
-        (within(read(&mut stream, &mut FrameReader::new())).await.unwrap(), WatchStream(stream))
+        self.watches.next().await
     }
 }
 
-pub struct WatchStream(Stream);
+type Start = (WatchRequest, WatchStream);
+
+/// The node's side of the connections for watches. Dropping it closes them.
+pub struct Watches {
+    port: Arc<Port>,
+    welcome: Vec<u8>,
+    started: mpsc::UnboundedSender<Start>,
+    starts: tokio::sync::Mutex<mpsc::UnboundedReceiver<Start>>,
+    readers: Mutex<JoinSet<()>>,
+}
+
+impl Watches {
+    /// Returns the next watch that the client starts, on an open connection or on a new connection.
+    pub async fn next(&self) -> Start {
+        let mut starts = self.starts.lock().await;
+        loop {
+            let (mut stream, _) = tokio::select! {
+                start = starts.recv() => return start.unwrap(),
+                accepted = self.port.accept(Purpose::Watch) => accepted,
+            };
+            write(&mut stream, &self.welcome).await;
+            self.readers.lock().spawn(read_watch_commands(self.port.clone(), stream, self.started.clone()));
+        }
+    }
+}
+
+/// Passes on the watches that start, and responds to probes.
+async fn read_watch_commands(port: Arc<Port>, stream: Stream, started: mpsc::UnboundedSender<Start>) {
+    let ((mut receive, send), mut frames) = (tokio::io::split(stream), FrameReader::new());
+    let (send, mut running) = (Arc::new(tokio::sync::Mutex::new(send)), BTreeMap::new());
+    while let Some(command) = read(&mut receive, &mut frames).await {
+        match command {
+            WatchCommand::Start { id, request } => {
+                let (end, ended) = oneshot::channel();
+                running.insert(id, end);
+                drop(started.send((request, WatchStream { id, send: Arc::downgrade(&send), ended })));
+            }
+            WatchCommand::Cancel(id) => drop(running.remove(&id)),
+            WatchCommand::Probe if !port.is_silent.load(Ordering::Relaxed) => {
+                write(&mut *send.lock().await, &frame_of(&WatchMessage::Alive)).await;
+            }
+            WatchCommand::Probe | WatchCommand::Consumed { .. } => {}
+        }
+    }
+}
+
+/// The node's side of one watch.
+pub struct WatchStream {
+    id: u64,
+    send: Weak<tokio::sync::Mutex<WriteHalf<Stream>>>,
+    ended: oneshot::Receiver<()>,
+}
 
 impl WatchStream {
     pub async fn send(&mut self, event: &WatchEvent) {
-        write(&mut self.0, &frame_of(event)).await;
+        let Some(send) = self.send.upgrade() else { return };
+        write(&mut *send.lock().await, &[frame_of(&WatchMessage::Event(self.id)), frame_of(event)].concat()).await;
     }
 
-    /// Waits until the client closes the connection.
-    pub async fn closed(mut self) {
-        within(self.0.read_u8()).await.unwrap_err();
+    /// Waits until the client cancels the watch, or closes its connection.
+    pub async fn ended(self) {
+        within(self.ended).await.unwrap_err();
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use consensus_api::ClusterId;
 use kv_api::{Reply, SessionTag};
 use kv_client::protocol::ErrorCode;
-use kv_client::wire::{Failure, Request, Response, SESSION_NUMBERS_MAX, ServerMessage, hello};
+use kv_client::wire::{Failure, Request, Response, SESSION_NUMBERS_MAX, ServerMessage};
 use kv_client::{ClientError, Expect, Written};
 use tokio::io::AsyncReadExt;
 
@@ -193,7 +193,7 @@ async fn another_protocol_version_is_reported() {
     let node = ca.node(1);
     let serve = async {
         let (mut stream, _) = node.accept_raw().await;
-        let mut bytes = hello::encode(&node.welcome()).unwrap();
+        let mut bytes = node.welcome();
         bytes[2] = 99;
         write(&mut stream, &bytes).await;
         stream.read_u8().await.unwrap_err();
@@ -214,7 +214,7 @@ async fn a_node_of_another_cluster_is_not_used() {
     link.send(&ServerMessage::Leader(other.as_leader())).await;
     let (mut stream, said) = other.accept_raw().await;
     assert_eq!(said.cluster, Some(super::node::CLUSTER));
-    write(&mut stream, &hello::encode(&other.welcome()).unwrap()).await;
+    write(&mut stream, &other.welcome()).await;
     within(stream.read_u8()).await.unwrap_err();
     // The first connection still works.
     let response = async {

@@ -7,7 +7,7 @@ use kv_client::protocol::ErrorCode;
 use kv_client::wire::{Failure, Response, WatchEvent};
 use kv_client::{Change, Client, ClientError, KeyRange, Watch, WatchPosition};
 
-use super::node::{CLUSTER, ClientLink, TestCa, WatchStream, connected, within};
+use super::node::{CLUSTER, ClientLink, FakeNode, TestCa, WatchStream, connected, within};
 
 fn change(revision: u64, key: &'static str) -> Change {
     Change { revision, key: Data::from(key), item: None }
@@ -137,49 +137,39 @@ async fn an_invalid_range_fails_at_once() {
 }
 
 #[tokio::test]
-async fn a_watch_closes_its_connection_when_it_is_dropped_or_its_client_is_closed() {
+async fn a_watch_ends_at_its_node_when_it_is_dropped_or_its_client_is_closed() {
     let (_ca, _node, client, link) = connected(|builder| builder).await;
     let ((dropped, first), (mut kept, second)) = (begun(&client, &link).await, begun(&client, &link).await);
     drop(dropped);
-    first.closed().await;
+    first.ended().await;
     client.close().await.unwrap();
-    second.closed().await;
+    second.ended().await;
     assert_eq!(within(kept.next()).await, None);
 }
 
 #[tokio::test]
 async fn a_watch_moves_to_another_node_when_its_node_is_cut_off() {
     let ca = TestCa::new();
-    let (one, two) = (ca.node(1), ca.node(2));
-    let builder = ca.builder(&[&one, &two]);
-    let client = tokio::spawn(builder.connect());
-    // The client begins with either.
-    let (mut link, other) = tokio::select! {
-        link = one.accept() => (link, &two),
-        link = two.accept() => (link, &one),
+    let nodes = [ca.node(1).leading(), ca.node(2).leading()];
+    let client = tokio::spawn(ca.builder(&[&nodes[0], &nodes[1]]).connect());
+    // Requests and watches each begin at either node.
+    let _link = tokio::select! {
+        link = nodes[0].accept() => link,
+        link = nodes[1].accept() => link,
     };
-    let client = client.await.unwrap().unwrap();
-    let (mut watch, mut stream) = begun(&client, &link).await;
+    let (client, watches) = (client.await.unwrap().unwrap(), nodes.each_ref().map(FakeNode::watches));
+    let watch = tokio::spawn(async move { client.watch("", None).await.unwrap().next().await });
+    let ((_, mut stream), other) = tokio::select! {
+        start = watches[0].next() => (start, &watches[1]),
+        start = watches[1].next() => (start, &watches[0]),
+    };
+    stream.send(&WatchEvent::Started { at: before(5) }).await;
     stream.send(&failed(ErrorCode::NoLeader)).await;
-    // The client reads a key, to find out which node can serve it.
-    let reject = async {
-        while let Some(request) = link.next_or_closed().await {
-            link.respond(request.id, Response::Failed(Failure { code: ErrorCode::NoLeader, message: "m".into() }))
-                .await;
-        }
-    };
-    let serve = async {
-        let mut link = other.accept().await;
-        let request = link.next().await;
-        link.respond(request.id, Response::Got(None)).await;
-        let (request, mut stream) = link.watch().await;
-        assert_eq!(request.from, Some(before(5)));
-        stream.send(&WatchEvent::Started { at: before(5) }).await;
-        stream.send(&WatchEvent::Changes { changes: vec![change(6, "a")], through: 6 }).await;
-        within(watch.next()).await.unwrap().unwrap()
-    };
-    let (seen, ()) = within(async { tokio::join!(serve, reject) }).await;
-    assert_eq!(seen, change(6, "a"));
+    let (request, mut stream) = other.next().await;
+    assert_eq!(request.from, Some(before(5)));
+    stream.send(&WatchEvent::Started { at: before(5) }).await;
+    stream.send(&WatchEvent::Changes { changes: vec![change(6, "a")], through: 6 }).await;
+    assert_eq!(within(watch).await.unwrap(), Some(Ok(change(6, "a"))));
 }
 
 #[tokio::test]
@@ -238,9 +228,9 @@ async fn watches_that_nobody_reads_do_not_delay_a_response() {
     let mut watches = Vec::new();
     for _ in 0..4 {
         let (watch, mut stream) = begun(&client, &link).await;
-        // The client stops reading the stream after these changes. Then the node fills the connection's buffers.
+        // The watch takes no further event after these changes. Then the node fills the watch's window.
         stream.send(&WatchEvent::Changes { changes: vec![change(5, "a"); 1000], through: 5 }).await;
-        while tokio::time::timeout(Duration::from_millis(200), stream.send(&large)).await.is_ok() {}
+        stream.send(&large).await;
         watches.push((watch, stream));
     }
     let respond = async {

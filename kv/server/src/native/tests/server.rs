@@ -8,6 +8,7 @@ use consensus_api::{Member, Membership, NodeId, Rejection, RequestError, StoreId
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all, try_join_all};
 use kv_api::protocol::Consistency;
+use kv_api::wire::{ServerHello, hello};
 use kv_client::{Client, ClientError, KeyRange, Operation, TlsFiles, Txn};
 use kv_core::certificates::Certificates;
 use kv_core::listener::{Listener, ListenerConfig};
@@ -148,6 +149,18 @@ async fn a_client_beyond_the_limit_is_told_why_and_evicts_nobody() {
     try_join_all(clients.iter().map(|client| client.get("k"))).await.unwrap();
     clients.pop();
     served.client(PATIENCE).await;
+}
+
+#[tokio::test]
+async fn a_client_of_another_protocol_is_told_to_upgrade() {
+    let (mut client, mut node) = tokio::io::duplex(1 << 10);
+    let reading = async move {
+        let mut response = Vec::new();
+        tokio::io::AsyncReadExt::read_to_end(&mut client, &mut response).await.unwrap();
+        hello::decode(&response[hello::PREFIX_BYTES..]).unwrap()
+    };
+    let ((), response) = tokio::join!(native::hello::refuse_other_protocol([127, 0, 0, 1].into(), &mut node), reading);
+    assert!(matches!(response, ServerHello::Rejected(reason) if reason.to_string().contains("0.2 or later")));
 }
 
 #[tokio::test]
