@@ -79,7 +79,7 @@ RUSTDOC = RUSTDOCFLAGS='--deny warnings' $(CARGO) doc --lib --no-deps
 RELEASE = testing/releases/$(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 
 # What `make check` tests: the protocols, the driver, the state machine, the service core and the simulator. None needs RocksDB.
-PURE = $(addprefix quorate-,consensus-api engine-core engine-raft engine-multipaxos engine-quepaxa replica runtime memory testkit) \
+PURE = $(addprefix quorate-,consensus-api engine-core engine-raft engine-multipaxos engine-quepaxa replica runtime memory input testkit) \
 	engine-fixed engine-kit kit-engines kv-api kv-machine kv-core linearizability simulator
 # The packages of the library.
 LIBRARY = quorate $(filter quorate-%,$(PURE)) quorate-metrics quorate-storage-rocks quorate-transport-quic

@@ -209,7 +209,7 @@ pub fn parser() -> clap::Command {
     let node = clap::Command::new(spellings::NODE)
         .about("Run one node; the word 'node' is optional before its flags")
         .args(program.get_arguments().cloned());
-    help::list_engines(program.subcommand(node)).override_help(help::overview())
+    help::list_engines(input::path::expand_arguments(program.subcommand(node))).override_help(help::overview())
 }
 
 fn execute(matches: &ArgMatches) -> Result<ExitCode, ServiceError> {
@@ -369,6 +369,8 @@ mod tests {
             ("scna", "'scan'"),
             ("mebmer", "'members'"),
             ("--engine raft --id one", "'one' for '--id"),
+            ("--snapshot-entries 100k", "write a whole number"),
+            ("cert ca --dir=~ada/ca", "only a shell can expand"),
             ("get", "KEY"),
             ("switch paxos", "'switch'; tip: use 'engine switch'; see"),
             ("endpoint status", "'endpoint'; tip: use 'status'; see 'kv-service --help'"),

@@ -8,11 +8,14 @@
 //! One struct defines the flags, the environment variables and the file. [`crate::config`] adds the defaults and checks
 //! the result.
 
-use std::fs;
+use std::convert::Infallible;
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 use clap::builder::BoolishValueParser;
 use clap::{ArgMatches, Args, FromArgMatches};
+use input::size;
+use input::text::TextError;
 use kv_cli::commands::flags::whole_millis;
 use serde::{Deserialize, Deserializer};
 
@@ -53,6 +56,7 @@ pub(crate) struct Settings {
     pub(crate) store: Option<String>,
     /// The data directory [default: ./quorate-data]
     #[arg(long, env = "QUORATE_DATA_DIR", value_name = "DIR")]
+    #[serde(deserialize_with = "path_in_file")]
     pub(crate) data_dir: Option<PathBuf>,
 
     /// Another founder of the cluster; repeat the flag for each. Without any, the cluster has one node
@@ -111,6 +115,7 @@ pub(crate) struct Settings {
 
     /// Directory with ca.pem, node.pem and node.key (or ca.crt with tls.crt and tls.key, or peer.crt and peer.key), reloaded when they change [default: development certificates, on loopback only]
     #[arg(long, env = "QUORATE_TLS_DIR", value_name = "DIR", help_heading = SECURITY)]
+    #[serde(deserialize_with = "path_in_file")]
     pub(crate) tls_dir: Option<PathBuf>,
     /// Serve plain HTTP to other machines; without --tls-dir, also trust every host as a peer
     #[arg(
@@ -156,25 +161,37 @@ pub(crate) struct Settings {
     pub(crate) etcd_progress_interval_ms: Option<u64>,
 
     /// The longest key, in bytes [default: 4096]
-    #[arg(long, env = "QUORATE_KEY_BYTES_MAX", value_name = "BYTES", help_heading = LIMITS)]
+    #[arg(long, env = "QUORATE_KEY_BYTES_MAX", value_name = "BYTES", value_parser = size::bytes)]
+    #[arg(help_heading = LIMITS)]
+    #[serde(deserialize_with = "bytes_in_file")]
     pub(crate) key_bytes_max: Option<u64>,
     /// The longest value, in bytes [default: 1572864]
-    #[arg(long, env = "QUORATE_VALUE_BYTES_MAX", value_name = "BYTES", help_heading = LIMITS)]
+    #[arg(long, env = "QUORATE_VALUE_BYTES_MAX", value_name = "BYTES", value_parser = size::bytes)]
+    #[arg(help_heading = LIMITS)]
+    #[serde(deserialize_with = "bytes_in_file")]
     pub(crate) value_bytes_max: Option<u64>,
     /// The memory limit of the node without its index, in MiB, at least 256 [default: 1024, or half of the
     /// cgroup's limit if that is less]
-    #[arg(long, env = "QUORATE_MEMORY_MB", value_name = "MIB", help_heading = LIMITS)]
+    #[arg(long, env = "QUORATE_MEMORY_MB", value_name = "MIB", value_parser = size::mebibytes)]
+    #[arg(help_heading = LIMITS)]
+    #[serde(deserialize_with = "mebibytes_in_file")]
     pub(crate) memory_mb: Option<u64>,
     /// The memory limit of the index of all keys, in MiB: about 40 bytes for each key, plus 1.25 times its length [default: 4096,
     /// or less within a cgroup's limit]
-    #[arg(long, env = "QUORATE_INDEX_MEMORY_MB", value_name = "MIB", help_heading = LIMITS)]
+    #[arg(long, env = "QUORATE_INDEX_MEMORY_MB", value_name = "MIB", value_parser = size::mebibytes)]
+    #[arg(help_heading = LIMITS)]
+    #[serde(deserialize_with = "mebibytes_in_file")]
     pub(crate) index_memory_mb: Option<u64>,
     /// Reject writes that add data once all keys and values take this many MiB; 0: no quota [default: 0]
-    #[arg(long, env = "QUORATE_QUOTA_MB", value_name = "MIB", help_heading = LIMITS)]
+    #[arg(long, env = "QUORATE_QUOTA_MB", value_name = "MIB", value_parser = size::mebibytes)]
+    #[arg(help_heading = LIMITS)]
+    #[serde(deserialize_with = "mebibytes_in_file")]
     pub(crate) quota_mb: Option<u64>,
     /// The maximum size of the history of changes, in MiB [default: 1/16 of the disk, or 1/4 of --memory-mb with
     /// --store memory; from 64 to 2048]
-    #[arg(long, env = "QUORATE_HISTORY_MB", value_name = "MIB", help_heading = LIMITS)]
+    #[arg(long, env = "QUORATE_HISTORY_MB", value_name = "MIB", value_parser = size::mebibytes)]
+    #[arg(help_heading = LIMITS)]
+    #[serde(deserialize_with = "mebibytes_in_file")]
     pub(crate) history_mb: Option<u64>,
     /// How long changes stay in the history beyond its newest 64 MiB, in milliseconds or with a unit [default: 300000
     /// with etcd's API or --history-mb, otherwise 0]
@@ -191,16 +208,22 @@ pub(crate) struct Settings {
     pub(crate) snapshot_entries: Option<u64>,
     /// Take a snapshot after this many bytes of entries; 0: no limit [default: 1/32 of the disk, from 32 to 256 MiB;
     /// 1/32 of --memory-mb with --store memory]
-    #[arg(long, env = "QUORATE_SNAPSHOT_BYTES", value_name = "BYTES", help_heading = SNAPSHOTS)]
+    #[arg(long, env = "QUORATE_SNAPSHOT_BYTES", value_name = "BYTES", value_parser = size::bytes)]
+    #[arg(help_heading = SNAPSHOTS)]
+    #[serde(deserialize_with = "bytes_in_file")]
     pub(crate) snapshot_bytes: Option<u64>,
     /// Entries to keep in the log before a snapshot, for peers that are slightly behind [default: 50000]
     #[arg(long, env = "QUORATE_LOG_TAIL_ENTRIES", value_name = "ENTRIES", help_heading = SNAPSHOTS)]
     pub(crate) log_tail_entries: Option<u64>,
     /// The total rate of snapshot transfers, in bytes per second [default: 67108864]
-    #[arg(long, env = "QUORATE_SNAPSHOT_BYTES_PER_SECOND", value_name = "BYTES", help_heading = SNAPSHOTS)]
+    #[arg(long, env = "QUORATE_SNAPSHOT_BYTES_PER_SECOND", value_name = "BYTES", value_parser = size::bytes)]
+    #[arg(help_heading = SNAPSHOTS)]
+    #[serde(deserialize_with = "bytes_in_file")]
     pub(crate) snapshot_bytes_per_second: Option<u64>,
     /// The rate of the background search for damage, in bytes per second; 0: no search [default: 4194304]
-    #[arg(long, env = "QUORATE_SCRUB_BYTES_PER_SECOND", value_name = "BYTES", help_heading = SNAPSHOTS)]
+    #[arg(long, env = "QUORATE_SCRUB_BYTES_PER_SECOND", value_name = "BYTES", value_parser = size::bytes)]
+    #[arg(help_heading = SNAPSHOTS)]
+    #[serde(deserialize_with = "bytes_in_file")]
     pub(crate) scrub_bytes_per_second: Option<u64>,
 
     /// The log level: error, warn, info, debug, trace, or directives such as info,replica=debug [default: info]
@@ -251,11 +274,12 @@ impl Settings {
 
     fn from_file(path: &Path) -> Result<Settings, ServiceError> {
         let name = path.display();
-        // As with every missing path, this is a failure and not a usage error.
-        let text = fs::read_to_string(path).map_err(|error| {
-            ServiceError::Failed(format!(
+        let text = input::text::read_file(path).map_err(|error| match error {
+            TextError::Encoding { line } => ServiceError::Usage(format!("{name}:{line}: {error}")),
+            // As with every missing path, this is a failure and not a usage error.
+            TextError::Io(error) => ServiceError::Failed(format!(
                 "cannot read the configuration {name}: {error}; check the path given with --config"
-            ))
+            )),
         })?;
         toml::from_str(&text).map_err(|error| {
             let start = error.span().map_or(0, |span| span.start.min(text.len()));
@@ -266,20 +290,36 @@ impl Settings {
     }
 }
 
-fn number_or_text_in_file<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
-    Ok(Some(match toml::Value::deserialize(deserializer)? {
-        toml::Value::String(text) => text,
-        other => other.to_string(),
-    }))
-}
-
-/// Reads a duration of the configuration file: a number of milliseconds, or a string with a unit.
-fn millis_in_file<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+/// Reads a number or a string of the file with the parser of its flag.
+fn in_file<'de, D: Deserializer<'de>, T, E: Display>(
+    deserializer: D,
+    parse: fn(&str) -> Result<T, E>,
+) -> Result<Option<T>, D::Error> {
     let text = match toml::Value::deserialize(deserializer)? {
         toml::Value::String(text) => text,
         other => other.to_string(),
     };
-    whole_millis(&text).map(Some).map_err(serde::de::Error::custom)
+    parse(&text).map(Some).map_err(serde::de::Error::custom)
+}
+
+fn number_or_text_in_file<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    in_file(deserializer, |text| Ok::<_, Infallible>(text.to_owned()))
+}
+
+fn millis_in_file<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+    in_file(deserializer, whole_millis)
+}
+
+fn bytes_in_file<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+    in_file(deserializer, size::bytes)
+}
+
+fn mebibytes_in_file<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+    in_file(deserializer, size::mebibytes)
+}
+
+fn path_in_file<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<PathBuf>, D::Error> {
+    input::path::expand(PathBuf::deserialize(deserializer)?).map(Some).map_err(serde::de::Error::custom)
 }
 
 #[cfg(test)]
@@ -310,11 +350,23 @@ mod tests {
     }
 
     #[test]
+    fn a_size_has_the_same_units_in_the_file_and_in_a_flag() {
+        let mut file = tempfile::NamedTempFile::new().unwrap();
+        let text = "\u{feff}quota_mb = \"2GiB\"\r\nhistory_mb = 70\r\nkey_bytes_max = \"1k\"\r\n";
+        file.write_all(&Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes))).unwrap();
+        let matches = Settings::augment_args(clap::Command::new("kv")).get_matches_from(["kv", "--memory-mb=1G"]);
+        let Settings { quota_mb, history_mb, key_bytes_max, memory_mb, .. } = Settings::load(file.path(), &matches).unwrap();
+        assert_eq!([quota_mb, history_mb, key_bytes_max, memory_mb], [2048, 70, 1024, 1024].map(Some));
+    }
+
+    #[test]
     fn an_invalid_file_is_rejected_with_the_line_number() {
         for (text, expected) in [
             ("engine = \"raft\"\nid = \"one\"\n", ":2: "),
             ("engine = \"raft\"\n\nelection_timeout = 500\n", ":3: unknown field `election_timeout`"),
             ("id = 1\nlog_delay_ms = \"soon\"\n", ":2: write a time"),
+            ("history_age_ms = \"10M\"\n", ":1: the unit M could mean minutes or months"),
+            ("data_dir = \"$HOME/data\"\n", ":1: only a shell can expand"),
             ("log_format = \"xml\"\n", ":1: unknown variant `xml`, expected `pretty` or `json`"),
         ] {
             let mut file = tempfile::NamedTempFile::new().unwrap();

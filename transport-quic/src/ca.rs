@@ -14,12 +14,12 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose,
 };
-use rustls_pki_types::ServerName;
+use rustls_pki_types::{CertificateDer, ServerName};
 
 use crate::cert_info::{CertificateInfo, expires_unix_s};
 use crate::cert_name::{CertificateName, CertificateRole};
 use crate::error::TransportError;
-use crate::tls::{CA_FILE, CLIENT_FILE, CLIENT_KEY_FILE, KEY_FILE, NODE_FILE, NodePem, NodeTls, certificates};
+use crate::tls::{CA_FILE, CLIENT_FILE, CLIENT_KEY_FILE, KEY_FILE, NODE_FILE, NodePem, NodeTls, certificates, read};
 
 pub(crate) const CA_KEY_FILE: &str = "ca.key";
 /// The default validity of a certificate authority: about ten years.
@@ -31,6 +31,8 @@ const NODE_USAGES: [ExtendedKeyUsagePurpose; 2] =
 /// A certificate authority with its private key, which signs the certificates of nodes and clients.
 #[derive(Debug)]
 pub struct Authority {
+    certificate: CertificateDer<'static>,
+    /// The contents of `ca.pem`, which may have further certificates.
     certificate_pem: String,
     issuer: Issuer<'static, KeyPair>,
 }
@@ -53,8 +55,8 @@ impl Authority {
         let mut params = parameters(&format!("Quorate CA of {cluster}"), Vec::new(), valid_days)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let certificate_pem = params.self_signed(&key)?.pem();
-        Ok(Authority { certificate_pem, issuer: Issuer::new(params, key) })
+        let signed = params.self_signed(&key)?;
+        Ok(Authority { certificate: signed.der().clone(), certificate_pem: signed.pem(), issuer: Issuer::new(params, key) })
     }
 
     /// Reads `ca.pem` and `ca.key` from `dir`.
@@ -62,23 +64,26 @@ impl Authority {
     /// # Errors
     /// Fails if a file is unreadable or invalid.
     pub fn load(dir: &Path) -> Result<Authority, TransportError> {
-        let certificate_pem = read(&dir.join(CA_FILE))?;
-        let key_pem = read(&dir.join(CA_KEY_FILE))?;
-        let unusable = |file: &str, expected, error: rcgen::Error| TransportError::Content {
-            path: dir.join(file),
-            expected,
-            reason: error.to_string(),
+        let (ca, key) = (read(&dir.join(CA_FILE))?, read(&dir.join(CA_KEY_FILE))?);
+        let unusable = |file, expected, reason| TransportError::Content { path: dir.join(file), expected, reason };
+        let bad_key = |reason| unusable(CA_KEY_FILE, "private key", reason);
+        let bad_ca = |reason| unusable(CA_FILE, "CA certificate", reason);
+        let key = input::pem::private_key(&key).map_err(|error| bad_key(error.to_string()))?;
+        let key = KeyPair::try_from(&key).map_err(|error| bad_key(error.to_string()))?;
+        // A bundle may have other authorities before this one.
+        let has_key = |der: &CertificateDer<'_>| {
+            x509_parser::parse_x509_certificate(der)
+                .is_ok_and(|(_, parsed)| *parsed.public_key().subject_public_key.data == *key.public_key_raw())
         };
-        let key = KeyPair::from_pem(&key_pem).map_err(|error| unusable(CA_KEY_FILE, "private key", error))?;
-        let issuer = Issuer::from_ca_cert_pem(&certificate_pem, key)
-            .map_err(|error| unusable(CA_FILE, "CA certificate", error))?;
-        Ok(Authority { certificate_pem, issuer })
+        let certificate = certificates(&ca).map_err(bad_ca)?.into_iter().find(has_key);
+        let certificate = certificate.ok_or_else(|| bad_ca(format!("none of its certificates belongs to {CA_KEY_FILE}")))?;
+        let issuer = Issuer::from_ca_cert_der(&certificate, key).map_err(|error| bad_ca(error.to_string()))?;
+        Ok(Authority { certificate, certificate_pem: input::pem::text(&ca), issuer })
     }
 
     /// Returns the last second of the authority's validity, as Unix time.
     pub fn expires_unix_s(&self) -> u64 {
-        let found = certificates(self.certificate_pem.as_bytes()).unwrap_or_default();
-        found.first().map_or(0, |der| expires_unix_s(der))
+        expires_unix_s(&self.certificate)
     }
 
     /// Writes `ca.key` and `ca.pem` to `dir`, which is created if necessary.
@@ -133,7 +138,11 @@ impl Authority {
         if !path.exists() {
             return write_private(&path, &self.certificate_pem);
         }
-        if read(&path)?.contains(self.certificate_pem.trim()) { Ok(()) } else { Err(TransportError::Exists { path }) }
+        match certificates(&read(&path)?) {
+            Ok(trusted) if trusted.contains(&self.certificate) => Ok(()),
+            Ok(_) => Err(TransportError::Exists { path }),
+            Err(reason) => Err(TransportError::Content { path, expected: "certificate", reason }),
+        }
     }
 
     /// Signs a new certificate for this name in memory. `dir` is only used in error messages.
@@ -247,12 +256,4 @@ pub(crate) fn write_private(path: &Path, content: &str) -> Result<(), TransportE
 /// Makes the name of a file or a directory durable.
 fn sync_name(path: &Path) -> std::io::Result<()> {
     std::path::absolute(path)?.parent().map_or(Ok(()), |parent| fs::File::open(parent)?.sync_all())
-}
-
-fn read(path: &Path) -> Result<String, TransportError> {
-    fs::read_to_string(path).map_err(|source| TransportError::File {
-        action: "cannot read",
-        path: path.to_owned(),
-        source,
-    })
 }

@@ -24,7 +24,6 @@ use rustls::crypto::CryptoProvider;
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
-use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 
 use crate::cert_info::{CertificateInfo, expires_unix_s};
@@ -105,7 +104,7 @@ impl NodeTls {
         let chain = certificates(node).map_err(|reason| unusable(|files| files.certificate, "certificate", reason))?;
         let (name, hosts) =
             names_of(&chain[0]).map_err(|reason| unusable(|files| files.certificate, "node certificate", reason))?;
-        let key = PrivateKeyDer::from_pem_slice(key)
+        let key = input::pem::private_key(key)
             .map_err(|error| unusable(|files| files.key, "private key", error.to_string()))?;
         let (roots, key, expires_unix_s) =
             (Arc::new(roots), Arc::new(key), verified_until_unix_s(&chain, &authorities));
@@ -261,16 +260,12 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// Returns all certificates in a PEM file, and fails if there are none. The parser's own errors are dropped, because
-/// they are byte dumps.
+/// Returns all certificates in a PEM file, at least one, or the reason why the file is unusable.
 pub(crate) fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    match CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>() {
-        Ok(found) if !found.is_empty() => Ok(found),
-        _ => Err("it contains no PEM certificate".to_owned()),
-    }
+    input::pem::certificates(pem).map_err(|error| error.to_string())
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, TransportError> {
+pub(crate) fn read(path: &Path) -> Result<Vec<u8>, TransportError> {
     fs::read(path).map_err(|source: io::Error| TransportError::File {
         action: "cannot read",
         path: path.to_owned(),
@@ -296,5 +291,17 @@ mod tests {
             assert_eq!(tls.expires_unix_s(), authority.expires_unix_s());
         }
         assert!(0 < old.expires_unix_s() && old.expires_unix_s() < new.expires_unix_s());
+    }
+
+    #[test]
+    fn a_bundle_without_a_line_break_between_its_authorities_has_both() {
+        let (name, dir) = ("node-1.test.quorate".parse().unwrap(), tempfile::tempdir().unwrap());
+        let authorities = [10, 100].map(|days| Authority::generate("test", days).unwrap());
+        let [old, new] = authorities.each_ref().map(|it| it.node_tls(dir.path(), &name, 5).unwrap().pem().clone());
+        let ca = [old.ca.trim_ascii_end(), &new.ca].concat();
+        assert_eq!(NodeTls::from_pem(dir.path(), NodePem { ca: ca.clone(), ..old }).unwrap().roots.len(), 2);
+        authorities[1].save(dir.path()).unwrap();
+        fs::write(dir.path().join(CA_FILE), ca).unwrap();
+        assert_eq!(Authority::load(dir.path()).unwrap().expires_unix_s(), authorities[1].expires_unix_s());
     }
 }

@@ -8,7 +8,6 @@
 //! | the shape of the syncs, their time per KiB | syncs of a file |
 //! | the delay of a link, the level of the syncs | what a simulated get and put then lack of their real medians |
 
-use std::fs;
 use std::io::Write;
 use std::path::Path;
 use std::time::Instant;
@@ -41,7 +40,7 @@ pub(crate) fn plan() -> Result<Plan, BoxError> {
 /// Reads a model, or returns the project's.
 pub(crate) fn read_model(path: Option<&Path>) -> Result<CostModel, BoxError> {
     let read = || -> Result<CostModel, BoxError> {
-        let model: CostModel = toml::from_str(&path.map_or(Ok(MODEL_DEFAULT.to_owned()), fs::read_to_string)?)?;
+        let model: CostModel = toml::from_str(&path.map_or(Ok(MODEL_DEFAULT.to_owned()), input::text::read_file)?)?;
         Ok(model.check().map(|()| model)?)
     };
     let name = path.unwrap_or(Path::new("benches/model.toml")).display();
@@ -180,7 +179,7 @@ mod tests {
     fn the_plan_and_the_default_model_are_valid_and_a_wrong_model_names_its_field() {
         plan().unwrap().prepare_simulation().unwrap();
         let (model, file) = (read_model(None).unwrap(), tempfile::NamedTempFile::new().unwrap());
-        fs::write(&file, toml::to_string(&CostModel { sync_us: vec![[0, 9], [1000, 1]], ..model }).unwrap()).unwrap();
+        std::fs::write(&file, toml::to_string(&CostModel { sync_us: vec![[0, 9], [1000, 1]], ..model }).unwrap()).unwrap();
         assert!(read_model(Some(file.path())).unwrap_err().to_string().contains("give sync_us ascending pairs"));
     }
 }

@@ -49,7 +49,7 @@ struct CommandLine {
 }
 
 fn main() -> ExitCode {
-    if let Err(error) = execute(CommandLine::parse()) {
+    if let Err(error) = execute(input::path::parse_arguments()) {
         eprintln!("compare: {error}");
         return ExitCode::FAILURE;
     }

@@ -202,7 +202,7 @@ impl Plan {
         }
         let mut plans = BTreeMap::new();
         for path in files {
-            let plan = fs::read_to_string(&path).map_err(BoxError::from).and_then(|text| Plan::parse(&text, engines));
+            let plan = input::text::read_file(&path).map_err(BoxError::from).and_then(|text| Plan::parse(&text, engines));
             let plan = plan.map_err(|error| format!("{}: {}", path.display(), error.to_string().trim_end()))?;
             plans.insert(path.file_stem().unwrap_or_default().display().to_string(), Plan { path, ..plan });
         }
@@ -234,6 +234,9 @@ impl Plan {
             return Err("a case has no field derived; remove it".into());
         }
         plan.cases = regions::with_derived(&plan.cases);
+        for path in plan.subjects.iter_mut().flat_map(|it| [&mut it.program, &mut it.generator]).flatten() {
+            *path = input::path::expand(path.clone())?;
+        }
         for engine in engines {
             if !plan.subjects.iter().any(|subject| subject.name == *engine) {
                 plan.subjects.push(Subject { name: engine.clone(), engine: engine.clone(), ..Subject::default() });

@@ -56,7 +56,7 @@ pub(crate) struct PodFlags {
     pub generators: u8,
     /// The longest wait for a pod to start
     #[arg(long, value_name = "TIME", default_value = "5m", requires = "kubernetes")]
-    #[arg(value_parser = humantime::parse_duration)]
+    #[arg(value_parser = kv_relay::duration::with_unit)]
     pub start_timeout: Duration,
 }
 

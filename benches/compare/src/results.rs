@@ -142,7 +142,7 @@ impl Results {
 
     fn read(source: &str, remedy: &str) -> Result<Results, BoxError> {
         let read = || -> Result<Results, BoxError> {
-            let text = if source.contains("://") { download(source)? } else { fs::read_to_string(source)? };
+            let text = if source.contains("://") { download(source)? } else { input::text::read_file(source)? };
             match serde_json::from_str::<Head>(&text)?.format {
                 FORMAT => Ok(serde_json::from_str(&text)?),
                 format => Err(format!("it has format {format}, and this build reads format {FORMAT}").into()),

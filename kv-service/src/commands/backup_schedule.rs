@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use kv_cli::stop::{Stop, hang_ups};
+use kv_core::BoxError;
 use kv_relay::duration;
 use tokio::signal::unix::Signal;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -32,9 +33,9 @@ const COMPLETE: &str = ".snap";
 const PARTIAL: &str = ".partial";
 
 /// Parses the value of `--every`.
-pub(super) fn interval(text: &str) -> Result<Duration, &'static str> {
-    let parsed = duration::parse(text, None).filter(|every| (INTERVAL_MIN..=INTERVAL_MAX).contains(every));
-    parsed.ok_or("write a time between 100ms and 365d with its unit, such as 30m or 6h")
+pub(super) fn interval(text: &str) -> Result<Duration, BoxError> {
+    let parsed = duration::parse(text, None)?.filter(|every| (INTERVAL_MIN..=INTERVAL_MAX).contains(every));
+    Ok(parsed.ok_or("write a time between 100ms and 365d with its unit, such as 30m or 6h")?)
 }
 
 pub(super) struct Schedule<'a> {

@@ -19,8 +19,6 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use kv_core::BoxError;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
 use serde_json::{Value, json};
 
@@ -67,8 +65,8 @@ impl Kubernetes {
         let host = if host.contains(':') { format!("[{host}]") } else { host };
         let namespace = account_file("namespace")?;
         let mut roots = RootCertStore::empty();
-        for certificate in CertificateDer::pem_slice_iter(account_file("ca.crt")?.as_bytes()) {
-            roots.add(certificate?)?;
+        for certificate in input::pem::certificates(account_file("ca.crt")?.as_bytes())? {
+            roots.add(certificate)?;
         }
         #[allow(deprecated, reason = "the transport uses the same provider")]
         let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));

@@ -32,6 +32,7 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
     ("examples", &["consensus-api", "engine-raft", "engine-multipaxos", "replica", "memory"], &["rocksdb", "quinn"]),
     ("storage-rocks", &["consensus-api", "power-loss"], &["power-loss"]),
     ("runtime", &["consensus-api"], &["rocksdb", "quinn", "hyper", "rand"]),
+    ("input", &[], &["tokio", "rocksdb", "quinn", "rand"]),
     ("kv-hyper", &["runtime"], &["rocksdb", "quinn"]),
     ("memory", &["consensus-api"], &["rocksdb", "quinn"]),
     ("transport-quic", &["consensus-api"], &["rocksdb"]),
@@ -204,6 +205,8 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
 ];
 /// The tests of every crate may depend on these crates.
 const FOR_ALL_TESTS: [&str; 2] = ["engine-core", "testkit"];
+/// Every crate may depend on this crate, which reads users' files and values.
+const FOR_ALL: &str = "input";
 /// May depend on every crate.
 const UNRESTRICTED: [&str; 6] = ["service-simulator", "benches", "fuzz-targets", "kv-engines", "reference", "soak"];
 
@@ -234,7 +237,7 @@ fn crates_have_only_the_allowed_dependencies() {
         for dependency in &ours[name].dependencies {
             let is_allowed = !ours.contains_key(short(&dependency.name))
                 || (dependency.kind == DependencyKind::Development && FOR_ALL_TESTS.contains(&short(&dependency.name)))
-                || short(&dependency.name) == *name
+                || [name, FOR_ALL].contains(&short(&dependency.name))
                 || allowed.contains(&short(&dependency.name));
             assert!(is_allowed, "{name} must not depend on {}", dependency.name);
         }

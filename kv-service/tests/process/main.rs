@@ -105,6 +105,7 @@ mod salvage;
 mod signals;
 mod switch;
 mod two_clusters;
+mod user_files;
 mod web_page;
 mod write_quorum;
 

@@ -43,9 +43,10 @@ impl Credentials {
         Credentials::Password { user: user.into(), password: Secret(password.into()) }
     }
 
-    /// Creates credentials from a token that `kv-service user token` printed. Surrounding white space is ignored.
+    /// Creates credentials from a token that `kv-service user token` printed. Surrounding white space is ignored, and so is the
+    /// byte order mark of a file that the token was read from.
     pub fn token(token: impl AsRef<str>) -> Credentials {
-        Credentials::Token(Secret(token.as_ref().trim().to_owned()))
+        Credentials::Token(Secret(token.as_ref().trim_start_matches('\u{feff}').trim().to_owned()))
     }
 
     /// Returns the value of the `Authorization` header (RFC 7617, RFC 6750 §2.1).

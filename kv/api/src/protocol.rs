@@ -102,6 +102,8 @@ pub const LAST_EVENT_ID_HEADER: &str = "last-event-id";
 pub const KEEP_ALIVE_HEADER: &str = "quorate-keep-alive";
 /// See [`KEEP_ALIVE_HEADER`].
 pub const KEEP_ALIVE_INTERVAL: std::time::Duration = std::time::Duration::from_millis(500);
+/// The header of a streamed response that, with the value `no`, makes nginx and similar proxies pass on each part at once.
+pub const BUFFERING_HEADER: &str = "x-accel-buffering";
 
 /// The consistency of a read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

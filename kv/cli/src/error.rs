@@ -3,6 +3,8 @@
 use std::ffi::OsString;
 use std::io::{self, ErrorKind};
 
+use input::text::TextError;
+
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CliError {
@@ -61,5 +63,14 @@ impl CliError {
     pub fn io(what: impl Into<String>) -> impl FnOnce(io::Error) -> CliError {
         let what = what.into();
         move |source| CliError::Io { what, source }
+    }
+
+    /// Works like [`CliError::io`] for a text, whose wrong encoding is a usage error.
+    pub(crate) fn text(what: impl Into<String>) -> impl FnOnce(TextError) -> CliError {
+        let what = what.into();
+        move |error| match error {
+            TextError::Io(source) => CliError::Io { what, source },
+            TextError::Encoding { .. } => CliError::Usage(format!("{what}: {error}")),
+        }
     }
 }

@@ -4,8 +4,7 @@ use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
 
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use input::pem::{self, PemError};
 use rustls::{ClientConfig, RootCertStore};
 use tokio_rustls::TlsConnector;
 
@@ -14,7 +13,7 @@ use crate::error::CliError;
 /// Unlike the client of a Quorate cluster, this connector checks the server's host name, as etcd's clients do.
 pub(crate) fn connector(cacert: &Path, identity: Option<(&Path, &Path)>) -> Result<TlsConnector, CliError> {
     let mut roots = RootCertStore::empty();
-    for certificate in certificates(cacert)? {
+    for certificate in read(cacert, pem::certificates)? {
         roots.add(certificate).map_err(|error| unusable(cacert, error))?;
     }
     #[allow(deprecated, reason = "the alternative to ring adds minutes to the first build")]
@@ -24,8 +23,8 @@ pub(crate) fn connector(cacert: &Path, identity: Option<(&Path, &Path)>) -> Resu
         .with_root_certificates(roots);
     let mut config = match identity {
         Some((cert, key)) => {
-            let private_key = PrivateKeyDer::from_pem_file(key).map_err(|error| unusable(key, error))?;
-            builder.with_client_auth_cert(certificates(cert)?, private_key).map_err(|error| unusable(cert, error))?
+            let private_key = read(key, pem::private_key)?;
+            builder.with_client_auth_cert(read(cert, pem::certificates)?, private_key).map_err(|error| unusable(cert, error))?
         }
         None => builder.with_no_client_auth(),
     };
@@ -33,10 +32,8 @@ pub(crate) fn connector(cacert: &Path, identity: Option<(&Path, &Path)>) -> Resu
     Ok(TlsConnector::from(Arc::new(config)))
 }
 
-fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, CliError> {
-    let found = CertificateDer::pem_file_iter(file).map_err(|error| unusable(file, error))?;
-    let found: Vec<CertificateDer<'static>> = found.collect::<Result<_, _>>().map_err(|error| unusable(file, error))?;
-    if found.is_empty() { Err(unusable(file, "it contains no certificate")) } else { Ok(found) }
+fn read<T>(file: &Path, parse: fn(&[u8]) -> Result<T, PemError>) -> Result<T, CliError> {
+    parse(&std::fs::read(file).map_err(|error| unusable(file, error))?).map_err(|error| unusable(file, error))
 }
 
 fn unusable(file: &Path, reason: impl Display) -> CliError {

@@ -36,7 +36,8 @@ const ETCDCTL_ONLY: &[&str] = &["alarm", "role"];
 /// Formats an error of `parser` as one line: the mistake, what may have been meant, and the help to read. `words` is
 /// what the user typed.
 pub fn one_line(error: &clap::Error, parser: &clap::Command, words: &[OsString]) -> String {
-    let text = error.render().to_string();
+    // The message of the standard library does not say what to write.
+    let text = error.render().to_string().replace("invalid digit found in string", "write a whole number, with digits only");
     let mut parts: Vec<String> = text
         .split("\n\n")
         .filter(|part| !part.trim_start().starts_with("Usage:") && !part.starts_with("For more information"))

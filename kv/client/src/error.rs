@@ -97,7 +97,9 @@ impl HttpError {
             Ok(reply) => HttpError::Api { status, code: reply.error, message: reply.message, leader: reply.leader },
             Err(_) => {
                 let quoted = String::from_utf8_lossy(&body[..body.len().min(QUOTED_BYTES_MAX)]).into_owned();
-                HttpError::Api { status, code: ErrorCode::Other, message: quoted, leader: None }
+                // With these statuses, a proxy says that it has lost the node, perhaps after passing on the request.
+                let code = if (502..=504).contains(&status) { ErrorCode::UnknownOutcome } else { ErrorCode::Other };
+                HttpError::Api { status, code, message: quoted, leader: None }
             }
         }
     }

@@ -23,7 +23,6 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::CryptoProvider;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
-use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use x509_parser::extensions::GeneralName;
 
@@ -32,6 +31,18 @@ const SUFFIX: &str = ".quorate";
 /// The reason for rejecting a node whose certificate is for other hosts.
 pub(crate) const OTHER_HOST: &str =
     "the node's certificate is not valid for this host; use a host that is among its subject alternative names";
+/// The reason for leaving a server whose TLS is older.
+pub(crate) const OLD_TLS: &str = "it does not offer TLS 1.3, which is required: enable that version in the proxy";
+
+/// Returns whether a handshake has failed because the server has no TLS 1.3.
+pub(crate) fn lacks_tls13(error: &rustls::Error) -> bool {
+    use rustls::PeerIncompatible::{ServerDoesNotSupportTls12Or13, ServerTlsVersionIsDisabledByOurConfig};
+    matches!(
+        error,
+        rustls::Error::AlertReceived(rustls::AlertDescription::ProtocolVersion)
+            | rustls::Error::PeerIncompatible(ServerDoesNotSupportTls12Or13 | ServerTlsVersionIsDisabledByOurConfig)
+    )
+}
 
 /// Paths of the certificate files. `kv-service cert client` creates all three. If neither `cert` nor `key` exists, the
 /// client has no certificate, and needs a password or a token.
@@ -84,7 +95,7 @@ pub enum TlsError {
         reason: String,
     },
     /// A file does not contain the expected certificate or key.
-    #[error("{} contains no valid {expected}: {reason}; create a new one with 'kv-service cert client'", .path.display())]
+    #[error("{} contains no valid {expected}: {reason}; correct it, or create a new one with 'kv-service cert client'", .path.display())]
     Content {
         /// The path of the file.
         path: PathBuf,
@@ -173,7 +184,7 @@ impl Identity {
     fn parse(files: &TlsFiles, cert: &[u8], key: &[u8]) -> Result<Identity, TlsError> {
         let chain = certificates(&files.cert, cert)?;
         let name = name_of(&chain[0]).map_err(|reason| invalid(&files.cert, "client certificate", &reason))?;
-        let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| invalid(&files.key, "private key", &error))?;
+        let key = input::pem::private_key(key).map_err(|error| invalid(&files.key, "private key", &error))?;
         Ok(Identity { chain, key, cluster: name.map(|(_, cluster)| cluster) })
     }
 }
@@ -295,11 +306,7 @@ fn name_of(certificate: &CertificateDer<'_>) -> Result<Option<(String, String)>,
 
 /// Parses all certificates of a PEM file. Fails if there are none.
 fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    match CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>() {
-        Ok(found) if found.is_empty() => Err(invalid(path, "certificate", &"the file has no PEM certificate")),
-        Ok(found) => Ok(found),
-        Err(error) => Err(invalid(path, "certificate", &error)),
-    }
+    input::pem::certificates(pem).map_err(|error| invalid(path, "certificate", &error))
 }
 
 fn invalid(path: &Path, expected: &'static str, reason: &dyn fmt::Display) -> TlsError {

@@ -17,6 +17,9 @@ pub enum RelayError {
         /// The rejected text.
         found: String,
     },
+    /// The unit of a duration has two meanings.
+    #[error(transparent)]
+    AmbiguousUnit(#[from] crate::duration::AmbiguousUnit),
     /// A text is not a duration of whole microseconds.
     #[error("'{found}' is not a time; write milliseconds with up to three decimals or a unit, for example 0.25 or 1s")]
     MalformedTime {

@@ -48,7 +48,7 @@ fn show_fixed_point(number: u64, decimals: usize) -> String {
 
 /// Parses a duration, by default in milliseconds, and returns it in whole microseconds.
 fn parse_ms(text: &str) -> Result<u64, RelayError> {
-    duration::parse(text, Some(Duration::from_millis(1)))
+    duration::parse(text, Some(Duration::from_millis(1)))?
         .and_then(|time| duration::count(time, Duration::from_micros(1)))
         .ok_or_else(|| RelayError::MalformedTime { found: text.to_owned() })
 }
@@ -165,10 +165,10 @@ pub struct Change {
     #[arg(long, value_name = "PERCENT")]
     pub reorder: Option<Share>,
     /// The bandwidth in bytes per second; 0: no limit
-    #[arg(long = "rate", value_name = "BYTES")]
+    #[arg(long = "rate", value_name = "BYTES", value_parser = input::size::bytes)]
     pub rate_bytes_per_s: Option<u64>,
     /// The size of the queue if a rate is set, in bytes; excess packets are lost
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = input::size::bytes)]
     pub queue_bytes: Option<u64>,
     /// Whether to cut or heal the link. It has no flag, because the commands `cut` and `heal` set it.
     #[arg(skip)]

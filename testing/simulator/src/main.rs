@@ -16,7 +16,7 @@ struct Arguments {
 }
 
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
+    let arguments: Arguments = input::path::parse_arguments();
     match arguments.command {
         Some(command) => commands::run(command),
         None => seeds::run(arguments.seeds),

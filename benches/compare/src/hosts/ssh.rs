@@ -1,7 +1,6 @@
 //! Reaches the hosts of `--hosts` with the system's `ssh`, copies the programs there, and starts their supervisors.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::net::IpAddr;
 use std::path::Path;
 use std::process::Stdio;
@@ -49,7 +48,7 @@ fn default_directory() -> String {
 impl HostsFile {
     pub(crate) fn read(path: &Path) -> Result<HostsFile, BoxError> {
         let read = || -> Result<HostsFile, BoxError> {
-            let mut file: HostsFile = toml::from_str(&fs::read_to_string(path)?)?;
+            let mut file: HostsFile = toml::from_str(&input::text::read_file(path)?)?;
             // The path is quoted for the shell, and ssh starts in the home directory anyway.
             if let Some(relative) = file.directory.strip_prefix("~/") {
                 file.directory = format!("./{relative}");

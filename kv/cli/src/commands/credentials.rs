@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal};
 use std::sync::{Arc, OnceLock};
 
 use clap::Args;
+use input::text::TextError;
 use kv_client::{Credentials, Secret};
 
 use crate::error::CliError;
@@ -43,7 +44,7 @@ impl CredentialArgs {
                 "--user cannot contain ':'; put a password in QUORATE_PASSWORD, or use --token for such a name";
             return Err(CliError::Usage(message.to_owned()));
         }
-        let password = match std::env::var("QUORATE_PASSWORD").ok().or_else(|| self.typed.get().cloned()) {
+        let password = match password_in("QUORATE_PASSWORD")?.or_else(|| self.typed.get().cloned()) {
             Some(password) => password,
             None if io::stdin().is_terminal() => ask(&format!("Password of {user}: "))?,
             None => return Err(CliError::Usage("--user needs a password; set QUORATE_PASSWORD".to_owned())),
@@ -52,13 +53,22 @@ impl CredentialArgs {
     }
 }
 
+/// Returns the password in an environment variable. `$(cat FILE)` leaves the file's byte order mark and its carriage return
+/// there, which are no part of the password.
+pub(crate) fn password_in(variable: &str) -> Result<Option<String>, CliError> {
+    let Some(value) = std::env::var_os(variable) else { return Ok(None) };
+    // A shell drops the NULs of UTF-16, so such a value cannot be decoded any more.
+    let text = value.to_str().ok_or(TextError::Encoding { line: 1 }).and_then(|text| input::text::read(text.as_bytes()));
+    text.map(Some).map_err(CliError::text(format!("cannot read {variable}")))
+}
+
 /// Reads a new password: asks twice on a terminal, and otherwise reads one line of standard input.
 ///
 /// # Errors
 /// [`CliError::Usage`] if the two passwords differ, and [`CliError::Io`] if the password cannot be read.
 pub fn new_password() -> Result<Secret, CliError> {
     if !io::stdin().is_terminal() {
-        let line = io::stdin().lines().next().transpose().map_err(CliError::io("cannot read the password"))?;
+        let line = input::text::lines(io::stdin()).next().transpose().map_err(CliError::text("cannot read the password"))?;
         return Ok(Secret(line.unwrap_or_default()));
     }
     let password = ask("New password: ")?;

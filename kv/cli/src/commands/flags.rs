@@ -40,7 +40,7 @@ impl From<Freshness> for Consistency {
 /// Returns a parser of a duration within `range`. A number without a unit is a multiple of `default_unit`.
 pub(crate) fn time(default_unit: Duration, range: RangeInclusive<Duration>) -> impl TypedValueParser<Value = Duration> {
     move |text: &str| -> Result<Duration, String> {
-        duration::parse(text, Some(default_unit)).filter(|time| range.contains(time)).ok_or_else(|| {
+        parse(text, default_unit)?.filter(|time| range.contains(time)).ok_or_else(|| {
             let (min, max) = (range.start().as_secs_f64(), range.end().as_secs_f64());
             format!("write a time between {min} and {max} seconds, with a unit such as ms, s, m or h")
         })
@@ -62,12 +62,12 @@ pub fn millis(range: RangeInclusive<u64>) -> impl TypedValueParser<Value = Durat
 /// # Errors
 /// A message that says what to write, if the text is not a duration of whole milliseconds.
 pub fn whole_millis(text: &str) -> Result<u64, String> {
-    whole(text, MILLISECOND).ok_or_else(|| "write a time in whole milliseconds, such as 500, 500ms or 2s".to_owned())
+    whole(text, MILLISECOND)?.ok_or_else(|| "write a time in whole milliseconds, such as 500, 500ms or 2s".to_owned())
 }
 
 /// Parses the validity of a certificate, and returns its number of days.
 pub(crate) fn days(text: &str) -> Result<u32, String> {
-    let days = whole(text, DAY).and_then(|days| u32::try_from(days).ok()).filter(|days| (1..=DAYS_MAX).contains(days));
+    let days = whole(text, DAY)?.and_then(|days| u32::try_from(days).ok()).filter(|days| (1..=DAYS_MAX).contains(days));
     days.ok_or_else(|| format!("write a time of 1 to {DAYS_MAX} whole days, such as 90, 90d or 12w"))
 }
 
@@ -85,8 +85,12 @@ pub(crate) fn lowercase(text: &str) -> Result<String, Infallible> {
     Ok(text.to_ascii_lowercase())
 }
 
-fn whole(text: &str, unit: Duration) -> Option<u64> {
-    duration::count(duration::parse(text, Some(unit))?, unit)
+fn whole(text: &str, unit: Duration) -> Result<Option<u64>, String> {
+    Ok(parse(text, unit)?.and_then(|time| duration::count(time, unit)))
+}
+
+fn parse(text: &str, default_unit: Duration) -> Result<Option<Duration>, String> {
+    duration::parse(text, Some(default_unit)).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

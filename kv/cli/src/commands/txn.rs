@@ -55,10 +55,8 @@ pub(crate) async fn txn(arguments: TxnArgs, context: &CommandContext) -> Result<
     let request = if !arguments.then.is_empty() || !arguments.otherwise.is_empty() {
         from_flags(&arguments)
     } else if arguments.compare.is_empty() && !context.is_prompt() {
-        let mut lines = String::new();
-        let read = io::stdin().lock().take(STDIN_BYTES_MAX).read_to_string(&mut lines);
-        read.map_err(CliError::io("cannot read the transaction from standard input"))?;
-        from_lines(&lines)
+        let read = input::text::read(io::stdin().lock().take(STDIN_BYTES_MAX));
+        from_lines(&read.map_err(CliError::text("cannot read the transaction from standard input"))?)
     } else {
         Err("there is no operation; add one, as in --then 'put a 2'".to_owned())
     };

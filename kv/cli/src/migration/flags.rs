@@ -7,7 +7,7 @@ use clap::Args;
 use etcd_proto::AuthenticateRequest;
 
 use super::etcd::Etcd;
-use crate::commands::credentials::ask;
+use crate::commands::credentials::{ask, password_in};
 use crate::error::CliError;
 use crate::grpc_tls::connector;
 
@@ -51,10 +51,10 @@ etcd_flags!(SourceArgs, "from", "QUORATE_FROM_PASSWORD", "The addresses at which
 etcd_flags!(TargetArgs, "to", "QUORATE_TO_PASSWORD", "The client addresses of the etcd that receives the keys");
 
 fn login(name: String, variable: &str) -> Result<AuthenticateRequest, CliError> {
-    let password = match std::env::var(variable) {
-        Ok(password) => password,
-        Err(_) if io::stdin().is_terminal() => ask(&format!("Password of {name} for etcd's API: "))?,
-        Err(_) => return Err(CliError::Usage(format!("the user {name} needs a password; set {variable}"))),
+    let password = match password_in(variable)? {
+        Some(password) => password,
+        None if io::stdin().is_terminal() => ask(&format!("Password of {name} for etcd's API: "))?,
+        None => return Err(CliError::Usage(format!("the user {name} needs a password; set {variable}"))),
     };
     Ok(AuthenticateRequest { name, password })
 }

@@ -6,10 +6,11 @@
 mod command;
 mod editor;
 
-use std::io::{self, BufRead, IsTerminal};
+use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use input::text::TextError;
 use kv_api::EngineCatalog;
 use kv_client::HttpError;
 use kv_client::protocol::StatusReply;
@@ -109,7 +110,7 @@ async fn run_pipe(context: &CommandContext, engines: &EngineCatalog) -> Result<(
     let mut lines = lines_of_stdin();
     let (mut read, mut failed) = (0, 0);
     while let Some(line) = lines.recv().await {
-        let line = line.map_err(CliError::io("cannot read the commands from standard input"))?;
+        let line = line.map_err(CliError::text("cannot read the commands from standard input"))?;
         read += 1;
         match execute(&line, context, engines, None).await {
             Ok(true) => {}
@@ -128,10 +129,10 @@ async fn run_pipe(context: &CommandContext, engines: &EngineCatalog) -> Result<(
 
 /// Returns the lines of standard input. A separate thread reads them, so that the wait does not delay the session's
 /// renewal.
-fn lines_of_stdin() -> mpsc::Receiver<io::Result<String>> {
+fn lines_of_stdin() -> mpsc::Receiver<Result<String, TextError>> {
     let (sender, lines) = mpsc::channel(1);
     std::thread::spawn(move || {
-        for line in io::stdin().lock().lines() {
+        for line in input::text::lines(io::stdin().lock()) {
             // The receiver is gone after `exit`.
             if sender.blocking_send(line).is_err() {
                 return;

@@ -25,7 +25,7 @@ use super::distances::round_trip_by_kernel;
 use crate::Credentials;
 use crate::resolver::Resolver;
 use crate::staggered;
-use crate::tls::{ClientTls, OTHER_HOST};
+use crate::tls::{ClientTls, OLD_TLS, OTHER_HOST, lacks_tls13};
 use crate::wire::{
     ALPN, ClientHello, Failure, HelloError, HelloRejection, Purpose, RECORD_BYTES_MAX, ServerHello, Welcome, hello,
 };
@@ -246,6 +246,7 @@ fn failed(address: &str, error: &io::Error) -> DialError {
     use rustls::Error::{AlertReceived, InvalidCertificate, InvalidMessage};
     let tls = |reason: &dyn Display| DialError::Tls(format!("{address}: {reason}"));
     match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
+        Some(error) if lacks_tls13(error) => tls(&OLD_TLS),
         Some(AlertReceived(AlertDescription::NoApplicationProtocol) | InvalidMessage(_)) => DialError::Tls(format!(
             "{address} serves another protocol, such as HTTP: use the node's port for peers, by default 1000 lower"
         )),

@@ -15,7 +15,7 @@ use tower_service::Service;
 
 use super::tcp::{Socket, TcpConnector};
 use crate::error::HttpError;
-use crate::tls::{ClientTls, OTHER_HOST};
+use crate::tls::{ClientTls, OLD_TLS, OTHER_HOST, lacks_tls13};
 
 /// The time limit for name lookup, TCP and TLS together.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -114,6 +114,9 @@ pub(super) fn not_sent(error: &legacy::Error) -> Option<&'static str> {
     let tls = tls_error(error);
     if error.is_connect() && matches!(tls, Some(rustls::Error::InvalidMessage(_))) {
         return Some("it does not speak TLS, so its address needs http://");
+    }
+    if tls.is_some_and(lacks_tls13) {
+        return Some(OLD_TLS);
     }
     // Over HTTP/1, hyper cancels only requests that it has not begun to write.
     let is_canceled = error.source().and_then(|source| source.downcast_ref()).is_some_and(hyper::Error::is_canceled);

@@ -8,7 +8,7 @@
 //!   503, 429                      next node         next node         next node           not applied **
 //!   503, transfer failed          final             final             final               the leader decided it
 //!   connection lost, no response  next node         Unknown           next node *         may be applied
-//!   504                           next node         Unknown           next node *         may be applied
+//!   504, or a proxy's 502 or 503  next node         Unknown           next node *         may be applied
 //!   any other response            final             final             final
 //!
 //!   * From then on, only a success or a version mismatch is final, because the state machine gives the same reply to

@@ -7,7 +7,7 @@ use runtime::time::Instant;
 
 use super::call::{Call, Retry};
 use crate::error::{HttpError, without_advice};
-use crate::protocol::ErrorCode::{NoLeader, TransferFailed, VersionMismatch};
+use crate::protocol::ErrorCode::{NoLeader, TransferFailed, UnknownOutcome, VersionMismatch};
 
 /// How long to retry while no endpoint accepts a connection or reaches a quorum: the time that a node needs to restart.
 const UNAVAILABLE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -69,11 +69,14 @@ impl Failures {
 /// Handles an error response. Returns the final error, or `None` to try the next endpoint.
 pub(super) fn on_error_response(error: HttpError, retry: Retry, failures: &mut Failures) -> Option<HttpError> {
     let status = if let HttpError::Api { status, .. } = error { Some(status) } else { None };
-    match (status, retry) {
+    let is_unknown = status == Some(504) || error.code() == Some(UnknownOutcome);
+    match retry {
         // The transfer was attempted. Another attempt would block writes again, so the caller decides.
         _ if error.code() == Some(TransferFailed) => return Some(error),
-        (Some(307 | 503 | 429), _) | (Some(504), Retry::Safe) => failures.rejection = Some(error),
-        (Some(504), _) => return on_lost_response(without_advice(&error.to_string()).to_owned(), retry, failures),
+        Retry::Unsafe | Retry::Deduplicated if is_unknown => {
+            return on_lost_response(without_advice(&error.to_string()).to_owned(), retry, failures);
+        }
+        _ if is_unknown || matches!(status, Some(307 | 503 | 429)) => failures.rejection = Some(error),
         _ if error.code() == Some(VersionMismatch) => return Some(error),
         // This response says nothing about an earlier copy, which may have been applied.
         _ => {

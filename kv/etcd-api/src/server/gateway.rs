@@ -7,9 +7,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http::header::CONTENT_TYPE;
-use http::{Request, Response, StatusCode};
+use http::{HeaderValue, Request, Response, StatusCode};
 use http_body::Frame;
 use http_body_util::{BodyExt, Full, StreamBody};
+use kv_api::protocol::BUFFERING_HEADER;
 use prost_reflect::{MessageDescriptor, MethodDescriptor};
 use serde_json::json;
 use tonic::body::Body;
@@ -93,7 +94,11 @@ impl Server {
         let mut responses = Responses { messages, descriptor, memory, converter, sender, kind };
         // The first response decides the HTTP status.
         Ok(match responses.next().await? {
-            Some(first) if kind.is_stream() => respond(StatusCode::OK, JSON, responses.into_lines(first)),
+            Some(first) if kind.is_stream() => {
+                let mut response = respond(StatusCode::OK, JSON, responses.into_lines(first));
+                response.headers_mut().insert(BUFFERING_HEADER, HeaderValue::from_static("no"));
+                response
+            }
             only => respond(StatusCode::OK, JSON, whole(only.unwrap_or_default())),
         })
     }

@@ -47,6 +47,7 @@ fn structure_bytes(text: &[u8]) -> usize {
 
 /// Converts the first JSON value of a text to a gRPC message with its prefix. `null` or no value is the empty message.
 pub(super) fn to_grpc(descriptor: &MessageDescriptor, text: &[u8]) -> Result<Bytes, Error> {
+    let text = &*input::text::decode_slice(text);
     if structure_bytes(text) > STRUCTURE_BYTES_MAX {
         return Err(Error::RequestTooLarge);
     }

@@ -20,7 +20,9 @@ pub(super) struct JsonSplitter {
 
 impl JsonSplitter {
     pub(super) fn push(&mut self, chunk: &[u8]) {
-        self.text.extend_from_slice(chunk);
+        // Within a message, the bytes of a byte order mark belong to a string.
+        let chunk = if self.is_empty() { input::text::decode_slice(chunk) } else { chunk.into() };
+        self.text.extend_from_slice(&chunk);
     }
 
     /// Returns whether no message has begun. Call it after [`JsonSplitter::next_message`] has returned `None`.

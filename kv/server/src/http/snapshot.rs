@@ -7,7 +7,7 @@ use axum::extract::{Request, State};
 use axum::response::Response;
 use consensus_api::SnapshotId;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
-use kv_api::protocol::{CONSISTENCY_PARAMETER, SNAPSHOT_ID_PARAMETER, SNAPSHOT_INDEX_HEADER, SnapshotReply};
+use kv_api::protocol::{BUFFERING_HEADER, CONSISTENCY_PARAMETER, SNAPSHOT_ID_PARAMETER, SNAPSHOT_INDEX_HEADER, SnapshotReply};
 
 use super::context::{ApiResult, SharedContext, read_response};
 use super::errors::ApiError;
@@ -37,6 +37,7 @@ pub(super) async fn download(State(context): SharedContext, request: Request) ->
     let mut response = Response::new(Body::from_stream(body));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
     response.headers_mut().insert(SNAPSHOT_INDEX_HEADER, HeaderValue::from(snapshot.position.index.0));
+    response.headers_mut().insert(BUFFERING_HEADER, HeaderValue::from_static("no"));
     Ok(response)
 }
 

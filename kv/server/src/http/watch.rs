@@ -23,7 +23,7 @@ use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use kv_api::KeyRange;
 use kv_api::WatchPosition;
 use kv_api::protocol::{
-    FROM_REVISION_PARAMETER, KEEP_ALIVE_HEADER, KEEP_ALIVE_INTERVAL, LAST_EVENT_ID_HEADER, PREFIX_PARAMETER, WatchEvent,
+    BUFFERING_HEADER, FROM_REVISION_PARAMETER, KEEP_ALIVE_HEADER, KEEP_ALIVE_INTERVAL, LAST_EVENT_ID_HEADER, PREFIX_PARAMETER, WatchEvent,
 };
 use kv_core::Error;
 use kv_core::watch::Watcher;
@@ -52,6 +52,7 @@ pub(super) async fn watch(State(context): SharedContext, request: Request) -> Ap
     });
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response.headers_mut().insert(BUFFERING_HEADER, HeaderValue::from_static("no"));
     Ok(response)
 }
 

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::{self, BufReader, Write};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -71,7 +71,7 @@ fn read(path: &Path, model: Model) -> Result<Vec<Operation>, String> {
     let shown = path.display();
     let file = File::open(path)
         .map_err(|error| format!("{shown} cannot be opened: {error}; name a file with one JSON object per line"))?;
-    read_history_for(model, BufReader::new(file)).map_err(|error: HistoryError| format!("{shown}:{error}"))
+    read_history_for(model, input::text::decode(file)).map_err(|error: HistoryError| format!("{shown}:{error}"))
 }
 
 fn draw(path: &Path, history: &[Operation], verdict: &CheckResult, source: &Path) -> Result<(), String> {

@@ -5,7 +5,7 @@
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
-use std::{fmt, fs, io, mem};
+use std::{fmt, mem};
 
 use goldenscript::{Context, Runner};
 
@@ -15,7 +15,7 @@ use super::Command;
 #[derive(Debug, thiserror::Error)]
 pub enum ScriptFileError {
     #[error("cannot read the script {}: {source}; name a text file such as docs/tour/election", path.display())]
-    Unreadable { path: PathBuf, source: io::Error },
+    Unreadable { path: PathBuf, source: input::text::TextError },
     #[error("the script {} has no command; docs/scripts.md lists the commands", path.display())]
     Empty { path: PathBuf },
     #[error("{}:{line}: {problem}", path.display())]
@@ -47,7 +47,7 @@ pub(crate) struct Step {
 impl ScriptFile {
     pub(crate) fn read(path: &Path) -> Result<ScriptFile, ScriptFileError> {
         let unreadable = |source| ScriptFileError::Unreadable { path: path.to_owned(), source };
-        ScriptFile::parse(path, &fs::read_to_string(path).map_err(unreadable)?)
+        ScriptFile::parse(path, &input::text::read_file(path).map_err(unreadable)?)
     }
 
     /// Parses the text of a script. Errors name the script by `path`.

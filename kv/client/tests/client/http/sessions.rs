@@ -125,6 +125,18 @@ async fn a_rejection_by_another_node_leaves_the_outcome_of_an_earlier_copy_unkno
 }
 
 #[tokio::test]
+async fn a_write_whose_proxy_has_lost_the_node_may_have_been_applied() {
+    for status in 502..=504 {
+        let lost = Action::Response { status, headers: vec![], body: "<html>Bad Gateway</html>".into() };
+        let node = first_node([lost.clone(), written(), lost]).await;
+        assert_eq!(put(&session(&[&node]).await, TIMEOUT).await, Ok(1));
+        let client = HttpClient::new([node.endpoint()]).unwrap();
+        let outcome = client.put(b"k", "v".into(), WriteOptions::default()).await;
+        assert!(matches!(outcome, Err(HttpError::Unknown { .. })), "{status}: {outcome:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_timed_out_write_is_acknowledged_so_it_cannot_be_applied_later() {
     let node = first_node([Action::Hang, written()]).await;
     let session = session(&[&node]).await;
