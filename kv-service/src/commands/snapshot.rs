@@ -89,30 +89,32 @@ pub(crate) struct RestoreArgs {
 
 pub(crate) async fn run(command: SnapshotCommand) -> Result<(), ServiceError> {
     match command {
-        SnapshotCommand::Save { arguments, every: None, .. } => save(arguments, None).await,
+        SnapshotCommand::Save { arguments, every: None, .. } => {
+            save(&CommandContext::new(arguments.flags.connection)?, &arguments.file, arguments.stale, None).await
+        }
         SnapshotCommand::Save { arguments, every: Some(every), keep } => {
             let schedule = Schedule { dir: &arguments.file, every, keep: keep.get(), origin_of };
-            schedule.run(async |file| save(SaveArgs { file, ..arguments.clone() }, Some(&schedule)).await).await
+            let context = CommandContext::new(arguments.flags.connection)?;
+            let saving = schedule.run(async |file| save(&context, &file, arguments.stale, Some(&schedule)).await);
+            context.client.following_members(saving).await
         }
         SnapshotCommand::Status { file, json } => status(&file, json),
         SnapshotCommand::Restore(arguments) => restore(&arguments),
     }
 }
 
-async fn save(arguments: SaveArgs, schedule: Option<&Schedule<'_>>) -> Result<(), ServiceError> {
-    let SaveArgs { file, flags, stale } = arguments;
-    let context = CommandContext::new(flags.connection)?;
+async fn save(context: &CommandContext, file: &Path, stale: bool, schedule: Option<&Schedule<'_>>) -> Result<(), ServiceError> {
     context.check_one_cluster().await?;
-    refuse_existing(&file)?;
+    refuse_existing(file)?;
     let consistency = if stale { Consistency::Stale } else { Consistency::Linearizable };
     let taken = match context.client.take_snapshot(consistency, context.timeout()).await {
         Ok(taken) => taken,
         Err(error) => return Err(context.explain(error.into()).await.into()),
     };
     schedule.map_or(Ok(()), |schedule| schedule.check_free_space(taken.bytes))?;
-    let partial = partial(&file);
+    let partial = partial(file);
     let _temporary = store::disk::TemporaryPath::register(&partial);
-    let saved = fetch(&context.client, &taken, &partial).await.and_then(|()| put_in_place(&partial, &file));
+    let saved = fetch(&context.client, &taken, &partial).await.and_then(|()| put_in_place(&partial, file));
     // If the removal fails, the file's suffix still marks it as temporary.
     let _ = fs::remove_file(&partial);
     saved?;

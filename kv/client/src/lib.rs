@@ -83,6 +83,7 @@ mod error;
 pub mod http;
 mod resolver;
 mod retry_budget;
+mod session_lifetime;
 mod staggered;
 mod tls;
 

@@ -6,6 +6,7 @@
 mod command;
 mod editor;
 
+use std::future::pending;
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
@@ -39,6 +40,9 @@ const PROMPT_TIMEOUT: Duration = Duration::from_millis(300);
 pub async fn run(connection: Connection, engines: &EngineCatalog) -> Result<(), CliError> {
     let context = CommandContext::for_prompt(connection)?;
     context.check_one_cluster().await?;
+    // A task of its own, because the prompt blocks this task while it waits for a line.
+    let client = context.client.clone();
+    let _discovery = ::runtime::spawn(async move { client.following_members(pending::<()>()).await }).abort_on_drop();
     let outcome = if io::stdin().is_terminal() {
         run_terminal(&context, engines).await
     } else {

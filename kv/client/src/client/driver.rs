@@ -240,13 +240,14 @@ impl Driver {
 
     /// Sends the outcomes to the callers and updates the status.
     fn deliver_outcomes(&mut self) {
-        for (caller, outcome) in self.tracker.take_outcomes() {
-            // The caller may have gone.
-            let _ = caller.response.send(outcome);
-        }
+        // The session comes first, so that a caller finds the session in which its write was applied.
         let session = self.tracker.open_session();
         if std::mem::replace(&mut self.published_session, session) != session {
             self.status.send_modify(|status| status.session = session);
+        }
+        for (caller, outcome) in self.tracker.take_outcomes() {
+            // The caller may have gone.
+            let _ = caller.response.send(outcome);
         }
     }
 

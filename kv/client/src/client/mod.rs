@@ -234,8 +234,9 @@ impl Client {
         self.inner.status.borrow().session
     }
 
-    /// Waits until the client learns that `session` has ended, or until the client is closed. A disconnected client may
-    /// learn of the end late.
+    /// Waits until `session` has ended or may have expired, or until the client is closed. Even without a connection, it
+    /// returns before a node can expire the session, if no node's clock runs more than 1 % faster than this machine's.
+    /// Stop all work that relies on the session's ephemeral keys then.
     pub async fn session_ended(&self, session: SessionId) {
         let mut status = self.inner.status.clone();
         // A stopped driver has no session.

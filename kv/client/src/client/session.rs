@@ -5,6 +5,7 @@ use std::time::Duration;
 use kv_api::{SessionId, SessionTag};
 use runtime::time::Instant;
 
+use crate::session_lifetime::{RENEWALS_PER_TTL, lifetime_min};
 use crate::wire::SESSION_NUMBERS_MAX;
 use consensus_api::session::SessionNumbers;
 
@@ -89,13 +90,13 @@ impl Session {
         self.sent_acked_below
     }
 
-    /// Records that the session was opened or renewed. It lives for at least `ttl` from when that request was sent.
+    /// Records that the session was opened or renewed. Its lifetime counts from when that request was sent.
     pub(super) fn on_opened(&mut self, id: SessionId, now: Instant, ttl: Duration) {
         let open_sent_at = self.open_sent_at.unwrap_or(now + self.suspended);
         let took = (now + self.suspended).saturating_duration_since(open_sent_at);
         self.phase = Phase::Open(id);
-        self.renewal_due = Some(now + (ttl / 3).saturating_sub(took));
-        self.expires_at = Some(open_sent_at + ttl);
+        self.renewal_due = Some(now + (ttl / RENEWALS_PER_TTL).saturating_sub(took));
+        self.expires_at = Some(open_sent_at + lifetime_min(ttl));
     }
 
     /// Schedules an acknowledgement if all requests are answered and the cluster does not know it yet.

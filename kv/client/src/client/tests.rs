@@ -411,7 +411,8 @@ fn a_session_that_may_have_expired_is_replaced() {
     let mut harness = Harness::open();
     let old = harness.tracker.open_session();
     harness.tracker.on_suspend(TTL / 2);
-    harness.advance(TTL / 2 - Duration::from_millis(1));
+    // A node's clock may run 1 % faster.
+    harness.advance(TTL * 100 / 101 - TTL / 2 - Duration::from_millis(1));
     assert_eq!(harness.tracker.open_session(), old, "it may still be open");
     harness.write(2);
     harness.advance(Duration::from_millis(1));

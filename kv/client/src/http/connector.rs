@@ -20,7 +20,7 @@ use crate::tls::{ClientTls, OLD_TLS, OTHER_HOST, lacks_tls13};
 /// The time limit for name lookup, TCP and TLS together.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Endpoint {
     is_https: bool,
     /// Whether the user explicitly asked for plain HTTP by writing `http://`.
@@ -50,6 +50,11 @@ impl Endpoint {
     pub(super) fn redirect(&self, location: Uri) -> Option<Endpoint> {
         let is_https = self.is_https || location.scheme() == Some(&Scheme::HTTPS);
         Some(Endpoint { is_https, authority: location.into_parts().authority?, ..*self })
+    }
+
+    /// Returns the endpoint of a member whose HTTP address this endpoint has named. The rule of a redirect applies.
+    pub(super) fn member(&self, address: &str) -> Option<Endpoint> {
+        self.redirect(address.parse().ok()?)
     }
 
     /// Returns whether a password or token may be sent to this endpoint. A user who forgets to configure certificates

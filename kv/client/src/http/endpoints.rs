@@ -46,6 +46,7 @@ use runtime::time::Instant;
 
 use super::call::{AUTH_PATH, Call, Retry};
 use super::connector::{Connector, Endpoint, not_sent};
+use super::discovery::Learned;
 use super::failures::{Failures, millis, on_error_response, on_lost_response};
 use super::liveness::{Liveness, PROBE_DELAY, PROBE_INTERVAL_MAX, PROBE_PATH};
 use crate::Credentials;
@@ -83,15 +84,58 @@ pub(crate) enum NoResponse {
     Lost(String),
 }
 
+/// The endpoints at one time. A round of attempts keeps its list even if the client learns other members meanwhile.
+#[derive(Debug)]
+struct Nodes {
+    endpoints: Vec<Endpoint>,
+    /// The index of the endpoint that responded last. It is tried first.
+    preferred: AtomicUsize,
+    liveness: Liveness,
+}
+
+impl Nodes {
+    fn new(endpoints: Vec<Endpoint>, preferred: usize) -> Arc<Nodes> {
+        Arc::new(Nodes { liveness: Liveness::new(endpoints.len()), endpoints, preferred: preferred.into() })
+    }
+
+    fn preferred(&self) -> &Endpoint {
+        &self.endpoints[self.preferred.load(Ordering::Relaxed)]
+    }
+
+    fn position(&self, endpoint: &str) -> Option<usize> {
+        self.endpoints.iter().position(|known| known.to_string() == endpoint)
+    }
+
+    /// Returns the deadline for one endpoint. If the request can be retried elsewhere, a hung node gets only a third of
+    /// the timeout. The limit grows with the time that earlier attempts have taken, because the whole cluster may be
+    /// that slow: with equal limits, every attempt would end just before its commit.
+    fn attempt_deadline(&self, call: &Call, now: Instant, deadline: Instant) -> Instant {
+        if call.retry == Retry::Unsafe || self.endpoints.len() == 1 {
+            return deadline;
+        }
+        let left = deadline.saturating_duration_since(now);
+        let taken = call.timeout.saturating_sub(left);
+        now + (call.timeout / 3).max(ATTEMPT_TIMEOUT_MIN).max(taken.saturating_mul(3)).min(left)
+    }
+
+    /// Makes later requests begin behind an endpoint that has failed.
+    fn prefer_next(&self, at: usize) {
+        let next = (at + 1) % self.endpoints.len();
+        // Another request may have found a working endpoint already.
+        let _ = self.preferred.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
+    }
+}
+
 /// The endpoints and their connections, shared by all clones of the client.
 #[derive(Clone, Debug)]
 pub(crate) struct Endpoints {
     client: Client<Connector, Full<Bytes>>,
     connector: Connector,
-    endpoints: Arc<[Endpoint]>,
-    /// The index of the endpoint that responded last. It is tried first.
-    preferred: Arc<AtomicUsize>,
-    liveness: Arc<Liveness>,
+    /// The endpoints that the client was given. They are never forgotten, because no other address may be reachable.
+    given: Arc<[Endpoint]>,
+    /// The task that [follows the members](super::discovery) holds this lock.
+    pub(super) learned: Arc<tokio::sync::Mutex<Learned>>,
+    nodes: Arc<Mutex<Arc<Nodes>>>,
     budget: Arc<Mutex<RetryBudget>>,
     /// The last password ticket, with the credentials that it belongs to. Clones may have other credentials.
     ticket: Arc<Mutex<Option<(Credentials, HeaderValue)>>>,
@@ -116,17 +160,43 @@ impl Endpoints {
             .pool_idle_timeout(IDLE_TIMEOUT)
             .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
             .build(connector.clone());
-        let liveness = Arc::new(Liveness::new(endpoints.len()));
         Ok(Endpoints {
             client,
             connector,
-            endpoints: endpoints.into(),
-            preferred: Arc::default(),
-            liveness,
+            given: endpoints.clone().into(),
+            learned: Arc::default(),
+            nodes: Arc::new(Nodes::new(endpoints, 0).into()),
             budget: Arc::default(),
             ticket: Arc::default(),
             credentials: None,
         })
+    }
+
+    fn nodes(&self) -> Arc<Nodes> {
+        self.nodes.lock().clone()
+    }
+
+    /// Returns a client that shares this client's connections, and has only this endpoint.
+    pub(super) fn only(&self, endpoint: Endpoint) -> Endpoints {
+        let nodes = Arc::new(Nodes::new(vec![endpoint.clone()], 0).into());
+        Endpoints { given: [endpoint].into(), learned: Arc::default(), nodes, ..self.clone() }
+    }
+
+    /// Returns the endpoint that [`Success::endpoint`] names.
+    pub(super) fn find(&self, endpoint: &str) -> Option<Endpoint> {
+        let nodes = self.nodes();
+        nodes.position(endpoint).map(|at| nodes.endpoints[at].clone())
+    }
+
+    /// Makes later requests use these members after the given endpoints.
+    pub(super) fn set_learned(&self, members: &Learned) {
+        let is_new = |member: &&Endpoint| self.given.iter().all(|given| given.to_string() != member.to_string());
+        let endpoints = Vec::from_iter(self.given.iter().chain(members.values().filter(is_new)).cloned());
+        let mut nodes = self.nodes.lock();
+        if nodes.endpoints != endpoints {
+            let preferred = endpoints.iter().position(|endpoint| endpoint == nodes.preferred());
+            *nodes = Nodes::new(endpoints, preferred.unwrap_or(0));
+        }
     }
 
     /// Works like `open` on new connections. A single endpoint may be a load balancer, behind which no probe shows a failed
@@ -134,7 +204,7 @@ impl Endpoints {
     pub(crate) async fn open_hedged(&self, call: &Call) -> Result<(String, Incoming), HttpError> {
         let client = Client::builder(HyperRuntime).pool_max_idle_per_host(0).build(self.connector.clone());
         let unpooled = Endpoints { client, ..self.clone() };
-        let delays_ms = if self.endpoints.len() == 1 { &BALANCER_DELAYS_MS[..] } else { &[0] };
+        let delays_ms = if self.nodes().endpoints.len() == 1 { &BALANCER_DELAYS_MS[..] } else { &[0] };
         staggered::hedge(delays_ms, || unpooled.open(call)).await
     }
 
@@ -161,14 +231,7 @@ impl Endpoints {
 
     /// Streams a response from the endpoint that responded last, without trying other endpoints.
     pub(crate) async fn open_at_preferred(&self, call: &Call) -> Result<(String, Incoming), HttpError> {
-        let at = self.preferred.load(Ordering::Relaxed) % self.endpoints.len();
-        let same = Endpoints {
-            endpoints: [self.endpoints[at].clone()].into(),
-            preferred: Arc::default(),
-            liveness: Arc::new(Liveness::new(1)),
-            ..self.clone()
-        };
-        same.open(call).await
+        self.only(self.nodes().preferred().clone()).open(call).await
     }
 
     /// Tries endpoints until `take` has accepted a response.
@@ -201,30 +264,31 @@ impl Endpoints {
         failures: &mut Failures,
         take: &impl AsyncFn(String, HeaderMap, Incoming) -> Result<R, NoResponse>,
     ) -> Option<Result<R, HttpError>> {
-        let first = self.preferred.load(Ordering::Relaxed);
+        let nodes = &*self.nodes();
+        let first = nodes.preferred.load(Ordering::Relaxed);
         let mut available = false;
         failures.tried.clear();
-        for turn in 0..self.endpoints.len() {
-            let at = (first + turn) % self.endpoints.len();
-            let (endpoint, asked) = (&self.endpoints[at], Instant::now());
+        for turn in 0..nodes.endpoints.len() {
+            let at = (first + turn) % nodes.endpoints.len();
+            let (endpoint, asked) = (&nodes.endpoints[at], Instant::now());
             if turn > 0 && asked >= deadline {
                 break;
             }
-            let until = self.attempt_deadline(call, asked, deadline);
+            let until = nodes.attempt_deadline(call, asked, deadline);
             let outcome = tokio::select! {
                 biased;
                 outcome = runtime::time::timeout_at(until, self.try_endpoint(endpoint, call, until, take)) => outcome,
-                () = self.wait_to_abandon(at, call, failures.silent_nodes) => {
+                () = self.wait_to_abandon(nodes, at, call, failures.silent_nodes) => {
                     failures.silent_nodes += 1;
                     Ok(Err(NoResponse::Lost("the node is silent".to_owned())))
                 }
             };
             if matches!(outcome, Ok(Ok(_))) {
-                self.liveness.on_response(at);
+                nodes.liveness.on_response(at);
             }
             match outcome {
                 Ok(Ok(Ok(response))) => {
-                    self.preferred.store(at, Ordering::Relaxed);
+                    nodes.preferred.store(at, Ordering::Relaxed);
                     return Some(Ok(response));
                 }
                 Ok(Ok(Err(error))) => {
@@ -232,7 +296,7 @@ impl Endpoints {
                     failures.record_time(&error, asked.elapsed());
                     let adds_load = matches!(error.code(), Some(ErrorCode::TooBusy | ErrorCode::UnknownOutcome));
                     if let Some(error) = on_error_response(error, call.retry, failures) {
-                        self.preferred.store(at, Ordering::Relaxed);
+                        nodes.preferred.store(at, Ordering::Relaxed);
                         return Some(Err(error));
                     }
                     if adds_load && !self.budget.lock().try_retry(Instant::now()) {
@@ -255,7 +319,7 @@ impl Endpoints {
                     }
                 }
             }
-            self.prefer_next(at);
+            nodes.prefer_next(at);
         }
         failures.unavailable_since =
             if available { None } else { failures.unavailable_since.or_else(|| Some(Instant::now())) };
@@ -264,8 +328,8 @@ impl Endpoints {
 
     /// Completes once the endpoint is silent, if the request may be sent again. Each abandoned attempt makes the next
     /// attempt wait four times as long, because a large request on a slow link can delay the probes at every node.
-    async fn wait_to_abandon(&self, at: usize, call: &Call, silent_nodes: u32) {
-        self.wait_until_silent(at, PROBE_DELAY * 4_u32.pow(silent_nodes.min(4))).await;
+    async fn wait_to_abandon(&self, nodes: &Nodes, at: usize, call: &Call, silent_nodes: u32) {
+        self.wait_until_silent(nodes, at, PROBE_DELAY * 4_u32.pow(silent_nodes.min(4))).await;
         if call.retry == Retry::Unsafe {
             std::future::pending().await
         }
@@ -273,54 +337,35 @@ impl Endpoints {
 
     /// Completes once the node that serves a stream is silent. `endpoint` is as [`Endpoints::open`] has returned it.
     pub(crate) async fn wait_until_stream_is_silent(&self, endpoint: &str) {
-        runtime::time::sleep(PROBE_INTERVAL_MAX).await;
-        match self.position(endpoint) {
-            Some(at) => self.wait_until_silent(at, PROBE_DELAY).await,
-            None => std::future::pending().await,
+        loop {
+            runtime::time::sleep(PROBE_INTERVAL_MAX).await;
+            // A probe needs a second node, which the client may learn later.
+            let nodes = self.nodes();
+            if let Some(at) = nodes.position(endpoint).filter(|_| nodes.endpoints.len() > 1) {
+                return self.wait_until_silent(&nodes, at, PROBE_DELAY).await;
+            }
         }
     }
 
     /// Makes later requests begin behind a node that has ended a stream.
     pub(crate) fn leave(&self, endpoint: &str) {
-        self.position(endpoint).into_iter().for_each(|at| self.prefer_next(at));
-    }
-
-    fn position(&self, endpoint: &str) -> Option<usize> {
-        self.endpoints.iter().position(|known| known.to_string() == endpoint)
+        let nodes = self.nodes();
+        nodes.position(endpoint).into_iter().for_each(|at| nodes.prefer_next(at));
     }
 
     /// Completes once the endpoint is silent, and makes later requests begin at the next endpoint.
-    async fn wait_until_silent(&self, at: usize, delay: Duration) {
+    async fn wait_until_silent(&self, nodes: &Nodes, at: usize, delay: Duration) {
         // Box the probes, to keep the futures of all requests small.
-        self.liveness.wait_until_silent(at, delay, |at| Box::pin(self.probe(at))).await;
-        self.prefer_next(at);
-    }
-
-    /// Makes later requests begin behind an endpoint that has failed.
-    fn prefer_next(&self, at: usize) {
-        let next = (at + 1) % self.endpoints.len();
-        // Another request may have found a working endpoint already.
-        let _ = self.preferred.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
+        nodes.liveness.wait_until_silent(at, delay, |at| Box::pin(self.probe(&nodes.endpoints[at]))).await;
+        nodes.prefer_next(at);
     }
 
     /// Returns whether the endpoint responds.
-    async fn probe(&self, at: usize) -> bool {
-        let Ok(uri) = self.endpoints[at].uri(PROBE_PATH) else { return false };
+    async fn probe(&self, endpoint: &Endpoint) -> bool {
+        let Ok(uri) = endpoint.uri(PROBE_PATH) else { return false };
         let Ok(response) = self.client.get(uri).await else { return false };
         // Read the body, so that the connection can be used again.
         read_body(String::new(), HeaderMap::new(), response.into_body()).await.is_ok()
-    }
-
-    /// Returns the deadline for one endpoint. If the request can be retried elsewhere, a hung node gets only a third of
-    /// the timeout. The limit grows with the time that earlier attempts have taken, because the whole cluster may be
-    /// that slow: with equal limits, every attempt would end just before its commit.
-    fn attempt_deadline(&self, call: &Call, now: Instant, deadline: Instant) -> Instant {
-        if call.retry == Retry::Unsafe || self.endpoints.len() == 1 {
-            return deadline;
-        }
-        let left = deadline.saturating_duration_since(now);
-        let taken = call.timeout.saturating_sub(left);
-        now + (call.timeout / 3).max(ATTEMPT_TIMEOUT_MIN).max(taken.saturating_mul(3)).min(left)
     }
 
     /// Sends the request to one endpoint, and follows a redirect to the leader. The outer error means that no response

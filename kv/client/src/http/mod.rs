@@ -10,6 +10,7 @@ mod auth;
 mod call;
 mod client;
 mod connector;
+mod discovery;
 mod endpoints;
 mod engine;
 mod failures;

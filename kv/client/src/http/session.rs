@@ -18,18 +18,21 @@ use bytes::Bytes;
 use hyper::Method;
 use kv_api::{Deleted, SessionId, SessionPage, Txn, TxnReply, Written};
 use parking_lot::Mutex;
-use runtime::time::Instant;
+use runtime::time::{Instant, since_boot, sleep};
 
 use super::call::Retry;
 use super::client::{APPEND, HttpClient, ReadOptions, TXN_PATH, WriteOptions, key_path, push_parameter};
+use super::endpoints::ROUND_BACKOFF;
+use super::failures::millis;
 use crate::error::HttpError;
 use crate::protocol::{
     AFTER_PARAMETER, CONSISTENCY_PARAMETER, ErrorCode, SessionEndReply, SessionReply, SessionRequest,
 };
+use crate::session_lifetime::{RENEWALS_PER_TTL, lifetime_min};
 use consensus_api::session::SessionNumbers;
 
-/// The number of keep-alives per TTL.
-const RENEWALS_PER_TTL: u32 = 3;
+/// The longest wait between two readings of the clock. Timers stand still while the machine is suspended, but sessions age.
+const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const SESSIONS_PATH: &str = "/v1/sessions";
 
 /// A client's session. Clones share its numbers. Writes may run concurrently.
@@ -37,10 +40,18 @@ const SESSIONS_PATH: &str = "/v1/sessions";
 pub struct HttpSession {
     client: HttpClient,
     id: SessionId,
-    ttl: Duration,
     numbers: Arc<Mutex<SessionNumbers>>,
-    confirmed: Arc<Mutex<Instant>>,
+    confirmed: Arc<Mutex<Renewal>>,
     has_ephemeral_keys: Arc<AtomicBool>,
+}
+
+/// An open or keep-alive request that has succeeded.
+#[derive(Clone, Copy, Debug)]
+struct Renewal {
+    sent_at: Instant,
+    /// The same time by a clock that also advances while the machine is suspended.
+    sent_since_boot: Duration,
+    ttl: Duration,
 }
 
 /// A write's number in its session, acknowledged when dropped.
@@ -88,17 +99,27 @@ impl HttpClient {
         timeout: Duration,
     ) -> Result<HttpSession, HttpError> {
         let body = SessionRequest { ttl_ms: ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)) };
-        // Read the clock before sending, because the cluster may start the TTL at any time from then on.
-        let sent = Instant::now();
-        let reply: SessionReply = self.json(Retry::Safe, Method::POST, path, Some(&body), timeout, None).await?;
+        let (reply, renewal) = self.send_renewal(path, Some(&body), timeout).await?;
         Ok(HttpSession {
             client: self.clone(),
             id: reply.session,
-            ttl: Duration::from_millis(reply.ttl_ms),
             numbers: Arc::new(Mutex::new(SessionNumbers::starting_at(reply.next_request))),
-            confirmed: Arc::new(Mutex::new(sent)),
+            confirmed: Arc::new(Mutex::new(renewal)),
             has_ephemeral_keys: Arc::default(),
         })
+    }
+
+    async fn send_renewal(
+        &self,
+        path: String,
+        body: Option<&SessionRequest>,
+        timeout: Duration,
+    ) -> Result<(SessionReply, Renewal), HttpError> {
+        // Read the clocks before sending, because the cluster may start the TTL at any time from then on.
+        let (sent_at, sent_since_boot) = (Instant::now(), since_boot());
+        let reply: SessionReply = self.json(Retry::Safe, Method::POST, path, body, timeout, None).await?;
+        let ttl = Duration::from_millis(reply.ttl_ms);
+        Ok((reply, Renewal { sent_at, sent_since_boot, ttl }))
     }
 
     /// Ends a session and deletes its ephemeral keys.
@@ -130,13 +151,19 @@ impl HttpSession {
 
     /// Returns how long the session lives without contact.
     pub fn ttl(&self) -> Duration {
-        self.ttl
+        self.confirmed.lock().ttl
     }
 
-    /// Returns when the last successful open or keep-alive request was sent. The session does not expire until at least
-    /// one TTL after that time.
+    /// Returns when the last successful open or keep-alive request was sent.
     pub fn confirmed(&self) -> Instant {
-        *self.confirmed.lock()
+        self.confirmed.lock().sent_at
+    }
+
+    /// Returns the time before which no node expires the session, if no node's clock runs more than 1 % faster than this
+    /// machine's. Work that relies on the session's ephemeral keys must end within this time.
+    pub fn time_left(&self) -> Duration {
+        let Renewal { sent_since_boot, ttl, .. } = *self.confirmed.lock();
+        (sent_since_boot + lifetime_min(ttl)).saturating_sub(since_boot())
     }
 
     /// Returns whether this process has sent a write of an ephemeral key in the session. Such keys are deleted when the
@@ -150,28 +177,56 @@ impl HttpSession {
     /// # Errors
     /// [`ErrorCode::SessionExpired`] if the session has ended.
     pub async fn keep_alive(&self, timeout: Duration) -> Result<Duration, HttpError> {
-        let sent = Instant::now();
-        let path = keep_alive_path(self.id);
-        let reply: SessionReply = self.client.json(Retry::Safe, Method::POST, path, None::<&()>, timeout, None).await?;
+        let (_, renewal) = self.client.send_renewal(keep_alive_path(self.id), None, timeout).await?;
         let mut confirmed = self.confirmed.lock();
-        *confirmed = sent.max(*confirmed);
-        Ok(Duration::from_millis(reply.ttl_ms))
+        if renewal.sent_at >= confirmed.sent_at {
+            *confirmed = renewal;
+        }
+        Ok(renewal.ttl)
     }
 
-    /// Keeps the session alive while this future is polled. Returns when the session has ended, or when no renewal
-    /// succeeded for its whole TTL.
-    pub async fn keep(&self) -> HttpError {
-        let pause = self.ttl / RENEWALS_PER_TTL;
-        let mut next = self.confirmed() + pause;
-        loop {
-            runtime::time::sleep_until(next).await;
-            next = Instant::now() + pause;
-            let left = (self.confirmed() + self.ttl).saturating_duration_since(Instant::now());
-            match self.keep_alive(left).await {
-                Err(error) if error.code() == Some(ErrorCode::SessionExpired) => return error,
-                Err(error) if self.confirmed().elapsed() + pause >= self.ttl => return error,
-                _ => {}
+    /// Renews the session, and tries again as long as it has [time left](HttpSession::time_left).
+    ///
+    /// # Errors
+    /// [`ErrorCode::SessionExpired`] if the session has ended, and the last error if it may have expired.
+    pub async fn renew(&self) -> Result<(), HttpError> {
+        let mut failure = HttpError::Timeout { waited_ms: millis(self.ttl()) };
+        let attempts = async {
+            let mut rounds = 0;
+            loop {
+                match self.keep_alive(self.time_left()).await {
+                    Err(error) if error.code() != Some(ErrorCode::SessionExpired) => failure = error,
+                    outcome => return outcome.map(drop),
+                }
+                sleep(ROUND_BACKOFF.delay(rounds, runtime::random())).await;
+                rounds += 1;
             }
+        };
+        let outcome = tokio::select! {
+            biased;
+            () = self.wait_until_left(Duration::ZERO) => None,
+            outcome = attempts => Some(outcome),
+        };
+        outcome.unwrap_or(Err(failure))
+    }
+
+    /// Keeps the session alive while this future is polled, and [follows the members](HttpClient::following_members). Returns
+    /// when the session has ended, or when it has no [time left](HttpSession::time_left).
+    pub async fn keep(&self) -> HttpError {
+        let renewing = async {
+            loop {
+                self.wait_until_left(lifetime_min(self.ttl()) - self.ttl() / RENEWALS_PER_TTL).await;
+                if let Err(error) = self.renew().await {
+                    return error;
+                }
+            }
+        };
+        self.client.following_members(renewing).await
+    }
+
+    async fn wait_until_left(&self, left: Duration) {
+        while let Some(wait) = self.time_left().checked_sub(left).filter(|wait| !wait.is_zero()) {
+            sleep(wait.min(CLOCK_POLL_INTERVAL)).await;
         }
     }
 

@@ -9,6 +9,7 @@
 //!
 //! An `id` is the position after its event. To resume, the client sends the last `id` as `Last-Event-ID`.
 
+use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
 
@@ -20,11 +21,13 @@ use hyper::body::Incoming;
 use kv_api::Change;
 use kv_api::protocol::{KEEP_ALIVE_HEADER, KEEP_ALIVE_INTERVAL};
 use runtime::random;
+use runtime::task::AbortOnDrop;
 use tokio_util::codec::{FramedRead, LinesCodec, LinesCodecError};
 use tokio_util::io::StreamReader;
 
 use super::call::Call;
 use super::client::{HttpClient, push_parameter};
+use super::discovery;
 use super::endpoints::{ROUND_BACKOFF, root_cause};
 use crate::WatchPosition;
 use crate::error::HttpError;
@@ -48,7 +51,7 @@ pub struct WatchRequest {
     pub timeout: Duration,
 }
 
-/// A running watch. It reconnects to any node and resumes where it was.
+/// A running watch. It reconnects to any node, also to a member that has joined later, and resumes where it was.
 #[derive(Debug)]
 pub struct Watch {
     client: HttpClient,
@@ -59,6 +62,7 @@ pub struct Watch {
     stream: Option<Events>,
     /// The number of streams that have ended since the last change. It determines the delay before a reconnect.
     interruptions: u32,
+    _discovery: AbortOnDrop<Infallible>,
 }
 
 impl HttpClient {
@@ -69,7 +73,8 @@ impl HttpClient {
     /// [`OtherCluster`](crate::protocol::ErrorCode::OtherCluster) if the position belongs to another cluster.
     pub async fn watch(&self, request: WatchRequest) -> Result<Watch, HttpError> {
         let WatchRequest { prefix, from, timeout } = request;
-        let mut watch = Watch { client: self.clone(), prefix, timeout, position: from, stream: None, interruptions: 0 };
+        let (client, _discovery) = (self.clone(), runtime::spawn(discovery::follow(self.endpoints.clone())).abort_on_drop());
+        let mut watch = Watch { client, prefix, timeout, position: from, stream: None, interruptions: 0, _discovery };
         if from.is_some() {
             watch.stream = Some(watch.connect().await?);
             return Ok(watch);

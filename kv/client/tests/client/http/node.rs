@@ -154,6 +154,9 @@ async fn respond(
         if line == "GET /health/live" {
             script.probes += 1;
             if script.is_paused { Action::Hang } else { Action::ok(serde_json::Value::Null) }
+        } else if line == "GET /v1/members?consistency=stale" {
+            // A long-running client asks this at times that no script can foresee.
+            Action::error(503, "no_leader")
         } else {
             script.seen.push(Seen { line, headers: head.headers, body });
             script.actions.pop_front().unwrap_or(Action::Disconnect)

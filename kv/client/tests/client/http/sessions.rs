@@ -196,6 +196,15 @@ async fn keep_returns_when_the_session_has_expired() {
 }
 
 #[tokio::test]
+async fn keep_tries_again_until_the_earliest_expiry() {
+    let rejection = Action::error(500, "internal");
+    let node = FakeHttpNode::start([alive(3000, 1), rejection.clone(), rejection, Action::error(409, "session_expired")]).await;
+    let session = session(&[&node]).await;
+    assert!(session.time_left() < Duration::from_millis(2971), "a node's clock may run 1 % faster");
+    assert_eq!(session.keep().await.code(), Some(ErrorCode::SessionExpired));
+}
+
+#[tokio::test]
 async fn a_session_is_confirmed_from_when_the_renewal_was_sent() {
     let delay = Duration::from_millis(50);
     let node = FakeHttpNode::start([Action::Delay { after: delay, action: Box::new(alive(900, 1)) }]).await;
