@@ -31,7 +31,7 @@ pub(super) fn describe(statuses: &[&StatusReply]) -> String {
 /// Returns a warning if the node's local reads have to ask a quorum.
 pub(super) fn clock_warning(status: &StatusReply) -> Option<String> {
     let (node, clock) = (status.node_id, status.local_reads.as_ref()?.clock.as_str());
-    let remedy = "check that a time daemon keeps its error below half of local-reads-clock-skew-ms";
+    let remedy = "check that chrony or ntpd keeps its error below half of local-reads-clock-skew-ms";
     (!matches!(clock, "trusted" | "starting"))
         .then(|| format!("node {node}: the clock is {clock}, so local reads ask a quorum; {remedy}"))
 }
