@@ -167,13 +167,14 @@ async fn defragment(backend: &Backend, disk: &Arc<dyn Disk>, request: Request) {
 
 /// Frees what a defragmentation frees, and the log too, whose entries hold the deleted values as well.
 async fn free_garbage(backend: &Backend, disk: &Arc<dyn Disk>, lagging: &mut Lagging) -> Result<(), BoxError> {
-    compact_all(backend, disk).await?;
+    let is_complete = compact_all(backend, disk).await?;
     trim_log(&*backend.log, disk, lagging).await?;
-    tracing::info!("garbage freed");
+    tracing::info!(is_complete, "garbage freed");
     Ok(())
 }
 
-async fn compact_all(backend: &Backend, disk: &Arc<dyn Disk>) -> Result<(), BoxError> {
+/// Returns whether the disk had enough free space to remove all deleted values.
+async fn compact_all(backend: &Backend, disk: &Arc<dyn Disk>) -> Result<bool, BoxError> {
     backend.kv.request_purge_of_compacted();
     // Taking a snapshot flushes the latest deletions to the tables.
     backend.log.snapshot().await?;
@@ -183,17 +184,62 @@ async fn compact_all(backend: &Backend, disk: &Arc<dyn Disk>) -> Result<(), BoxE
     compacted
 }
 
-async fn purge_tables(backend: &Backend, disk: &Arc<dyn Disk>) -> Result<(), BoxError> {
+async fn purge_tables(backend: &Backend, disk: &Arc<dyn Disk>) -> Result<bool, BoxError> {
     compact_tables(disk, backend.kv.items_bytes()).await?;
-    if !on_disk(disk, |disk| disk.rewrite_all_values()).await? || !backend.kv.was_purge_complete() {
-        tracing::warn!("deleted values remain in the files; free space on the disk, and defragment again");
-    }
-    Ok(())
+    Ok(on_disk(disk, |disk| disk.rewrite_all_values()).await? && backend.kv.was_purge_complete())
 }
 
 #[cfg(test)]
 mod tests {
+    use kv_api::protocol::ErrorCode;
+
     use super::*;
+    use crate::testing::FakeLog;
+
+    /// A disk that can do everything but rewrite its files of values.
+    struct CrowdedDisk;
+
+    impl Disk for CrowdedDisk {
+        fn logged_bytes(&self) -> u64 {
+            0
+        }
+        fn check_space(&self) -> Result<DiskSpace, BoxError> {
+            Ok(DiskSpace::default())
+        }
+        fn allocate_reserve(&self) -> Result<(), BoxError> {
+            Ok(())
+        }
+        fn release_reserve(&self) -> Result<(), BoxError> {
+            Ok(())
+        }
+        fn collect_garbage(&self, _: u64) -> Result<bool, BoxError> {
+            Ok(false)
+        }
+        fn compact_log(&self) -> Result<(), BoxError> {
+            Ok(())
+        }
+        fn compact_tables(&self, _: u64) -> Result<(), BoxError> {
+            Ok(())
+        }
+        fn rewrite_values(&self) -> Result<bool, BoxError> {
+            Ok(false)
+        }
+        fn rewrite_all_values(&self) -> Result<bool, BoxError> {
+            Ok(false)
+        }
+    }
+
+    #[tokio::test]
+    async fn a_defragmentation_that_leaves_deleted_values_fails() {
+        let disk: Arc<dyn Disk> = Arc::new(CrowdedDisk);
+        let monitor = SpaceMonitor::new(FakeLog::alone().service().backend.clone(), Some(disk.clone()));
+        let serving = async {
+            let request = monitor.defragmenter.requests().await.recv().await?;
+            request.send(purge_tables(&monitor.backend, &disk).await).ok()
+        };
+        let (outcome, _) = tokio::join!(monitor.defragment(), serving);
+        assert_eq!(outcome.map_err(|error| error.code()), Err(ErrorCode::NoSpace));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_full_disk_is_compacted_at_once_after_deletes_and_otherwise_rarely() {
