@@ -1,10 +1,10 @@
 //! `--init`: the explicit act that allows a node to bootstrap a cluster.
 //!
 //! A blank data directory may be new, or it may be a lost or unmounted disk. Only the operator knows which. So a
-//! deployed founder, which has `--config` or `--tls-dir`, starts only on a directory that `--init` or a restore has
-//! created. `--init` exits instead of running the node, and is neither a setting of the file nor a variable, so it
-//! cannot stay in a configuration. Nodes for experiments, nodes that join, and pods create
-//! their directories themselves.
+//! deployed founder, which has `--config`, `--tls-dir` or `--insecure`, starts only on a directory that `--init` or a
+//! restore has created. That covers every node that other machines can reach. `--init` exits instead of running the node,
+//! and is neither a setting of the file nor a variable, so it cannot stay in a configuration. Nodes for experiments on
+//! loopback, nodes that join, and pods create their directories themselves.
 
 use kv_cli::commands::output;
 
@@ -37,7 +37,7 @@ pub(crate) fn run(config: &NodeConfig) -> Result<(), ServiceError> {
 
 /// Refuses to let a deployed node bootstrap a cluster on a blank directory. Writes nothing.
 pub(crate) fn check(config: &NodeConfig) -> Result<(), ServiceError> {
-    let is_deployed = config.has_config_file || config.tls_dir.is_some();
+    let is_deployed = config.has_config_file || config.tls_dir.is_some() || config.insecure;
     if !is_deployed || config.join.is_some() || config.pods.is_some() || !is_blank(config) {
         return Ok(());
     }

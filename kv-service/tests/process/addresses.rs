@@ -49,13 +49,13 @@ impl Machines {
     }
 
     fn start(&mut self, id: u64, flags: &str) {
-        if !flags.contains("--join") && !self.directory.path().join(format!("data{id}")).exists() {
-            run(&mut self.command(id, &format!("--engine {} --id {id} --data-dir data{id} --init", self.engine))).ok();
-        }
         self.start_without_certificates(id, &format!("--tls-dir certs/node-{id} {flags}"));
     }
 
     fn start_without_certificates(&mut self, id: u64, flags: &str) {
+        if !flags.contains("--join") && !self.directory.path().join(format!("data{id}")).exists() {
+            run(&mut self.command(id, &format!("--engine {} --id {id} --data-dir data{id} --init", self.engine))).ok();
+        }
         let line = format!("--engine {} --id {id} --data-dir data{id} --exit-with-parent {flags}", self.engine);
         self.spawn(format!("node{id}"), &mut self.command(id, &line));
     }

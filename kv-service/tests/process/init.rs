@@ -45,6 +45,11 @@ fn a_node_with_certificates_founds_no_cluster_without_init() {
     assert_refuses_a_blank_directory(&cluster);
 }
 
+#[test]
+fn an_insecure_node_founds_no_cluster_without_init() {
+    assert_refuses_a_blank_directory(&Cluster::new("quepaxa", 1, &["--insecure"]));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_root_of_a_new_volume_is_a_blank_data_directory() {
     let mut cluster = crate::harness::Cluster::new("raft", 1, &[]);

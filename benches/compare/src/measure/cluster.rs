@@ -140,10 +140,10 @@ impl<'a> Cluster<'a> {
         Ok(())
     }
 
-    /// Creates the data directory of a founder, which a node with certificates does not do by itself.
+    /// Creates the data directory of a founder, which only a node on loopback without certificates does by itself.
     async fn initialize(&self, id: u64) -> Result<(), BoxError> {
         let host = self.nodes[&id].host;
-        if !host.has_tls || !self.setup.subject.is_engine() {
+        if (!host.has_tls && self.nodes[&id].peer.ip().is_loopback()) || !self.setup.subject.is_engine() {
             return Ok(());
         }
         let mut command = self.command_of(id)?;
