@@ -70,7 +70,7 @@ pub(crate) struct Cli {
     /// A TOML file with the same settings, under the same names with underscores; flags and QUORATE_* win over it
     #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE", help_heading = "Node")]
     config: Option<PathBuf>,
-    /// Create the data directory for a new cluster, and exit. With --config or --tls-dir, a founder needs this once
+    /// Create the data directory for a new cluster, and exit. With --config, --tls-dir or --insecure, a founder needs this once
     #[arg(long, help_heading = "Node")]
     init: bool,
     /// Stop when standard input ends; for the supervisor of this process
@@ -165,17 +165,29 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 /// Works like [`run`], but `--version` also prints `commit` unless it is empty. The caller passes the commit in, so
 /// that a new commit does not recompile this library.
 pub fn run_with_commit(commit: &str, arguments: Vec<OsString>) -> ExitCode {
+    let outcome = match arguments.split_first() {
+        Some((name, rest)) if name == lock::guard::PROGRAM_NAME => block_on(Builder::new_current_thread(), lock::guard::run(rest)),
+        _ => parse_and_execute(commit, &arguments),
+    };
+    outcome.unwrap_or_else(|error| {
+        let error = crate::restart::if_requested(error, &arguments);
+        telemetry::print_last_line(format!("kv-service: {error}"));
+        ExitCode::from(error.exit_status())
+    })
+}
+
+fn parse_and_execute(commit: &str, arguments: &[OsString]) -> Result<ExitCode, ServiceError> {
     let version: &'static str = match commit {
         "" => concat!(env!("CARGO_PKG_VERSION"), ", ", env!("BUILD_DESCRIPTION")),
         commit => format!("{} ({commit}), {}", env!("CARGO_PKG_VERSION"), env!("BUILD_DESCRIPTION")).leak(),
     };
     let mut program = parser().version(version);
-    let words = spellings::normalize(&program, &arguments);
+    let words = spellings::normalize(&program, arguments);
     if words.get(1).and_then(|word| word.to_str()) == Some(spellings::NODE) {
         // Only `node` reads the variables. The program would reject a malformed variable even if a flag overrides it.
         program = program.mut_args(|flag| flag.env(None::<&'static str>));
     }
-    let outcome = match program.try_get_matches_from(&words) {
+    match program.try_get_matches_from(&words) {
         Ok(matches) if words.len() <= 1 && !configures_a_node(&matches) => {
             // There is no other place to report that standard error is closed.
             let _ = std::io::stderr().write_all(help::short_usage().as_bytes());
@@ -186,12 +198,7 @@ pub fn run_with_commit(commit: &str, arguments: Vec<OsString>) -> ExitCode {
             output::line(&error.render().ansi().to_string()).map(|()| ExitCode::SUCCESS).map_err(Into::into)
         }
         Err(error) => Err(ServiceError::Usage(one_line(&error, &parser(), &words))),
-    };
-    outcome.unwrap_or_else(|error| {
-        let error = crate::restart::if_requested(error, &arguments);
-        telemetry::print_last_line(format!("kv-service: {error}"));
-        ExitCode::from(error.exit_status())
-    })
+    }
 }
 
 /// Returns whether a flag or a variable gives a setting without which no node can start.

@@ -91,6 +91,7 @@ mod http_api;
 mod init;
 mod join;
 mod links;
+mod long_running_clients;
 mod members;
 mod metrics;
 mod old_cluster;
@@ -142,6 +143,8 @@ mod hedging;
 mod history_clients;
 #[cfg(target_os = "linux")]
 mod linearizable;
+#[cfg(target_os = "linux")]
+mod lock;
 #[cfg(target_os = "linux")]
 mod namespaces;
 #[cfg(target_os = "linux")]

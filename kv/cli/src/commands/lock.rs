@@ -9,30 +9,38 @@
 //! Each process creates an ephemeral key, and holds the lock once all keys created earlier have been released or have
 //! expired with their session. So the lock is fair, and a crash releases it.
 //!
-//! The lock expires with its session. A command that was paused for longer than the time to live can therefore briefly
-//! overlap with the next holder. `QUORATE_LOCK_REVISION` is a fencing token: it grows from holder to holder, so a
-//! resource can reject an older token. If the lock is lost, the command and all processes that it has started are
-//! stopped (see `process_group`).
+//! The lock expires with its session, and the [`guard`] ends the command before that. A request that the command has already
+//! sent can still arrive later, and a virtual machine can be paused together with its clocks. So `QUORATE_LOCK_REVISION` is a
+//! fencing token: it grows from holder to holder, and a resource can reject an older token.
+
+mod descendants;
+pub mod guard;
+mod signals;
 
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
+use std::fmt::Display;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::process::ExitStatusExt;
 use std::pin::pin;
-use std::process::{ExitCode, ExitStatus};
+use std::process::ExitCode;
 
 use bytes::Bytes;
 use clap::Args;
+use futures_util::FutureExt;
 use kv_client::http::WatchRequest;
 use kv_client::protocol::Consistency;
 use kv_client::{Change, HttpSession, ScanRequest, WatchPosition, WriteOptions};
-use tokio::process::Command;
+use tokio::time::sleep;
 
+use self::guard::Guard;
+use self::signals::Signals;
 use super::connection::Connection;
 use super::context::CommandContext;
-use super::process_group::{ProcessGroup, Signals};
 use super::session::Lifetime;
 use crate::error::CliError;
+
+/// A holder renews its session twice as often as other clients, because the end of the TTL is needed to stop the command.
+const RENEWALS_PER_TTL: u32 = 6;
 
 #[derive(Args, Clone, Debug)]
 pub struct LockArgs {
@@ -51,9 +59,8 @@ pub struct LockArgs {
 /// number of the signal that ended the command or the wait.
 ///
 /// # Errors
-/// [`CliError::Usage`] if the lock's name is empty or contains a slash, [`CliError::NoSuchCommand`] if the command
-/// cannot be started, and [`CliError::Failed`] if the lock is lost. Other variants report a failed request or system
-/// call.
+/// [`CliError::Usage`] if the lock's name is empty or contains a slash, and [`CliError::Failed`] if the place in the queue is
+/// lost. Other variants report a failed request or system call. Once the lock is held, the [`guard`] reports the errors.
 pub async fn run(arguments: LockArgs) -> Result<ExitCode, CliError> {
     let prefix = prefix_of(&arguments.name)?;
     let context = CommandContext::new(arguments.connection)?;
@@ -62,21 +69,24 @@ pub async fn run(arguments: LockArgs) -> Result<ExitCode, CliError> {
         Ok(session) => session,
         Err(error) => return Err(context.explain(error.into()).await),
     };
-    let outcome = hold(&arguments.command, &prefix, &session, &context).await.map_err(|ended| match ended {
+    let holding = context.client.following_members(hold(&arguments.name, &arguments.command, &prefix, &session, &context));
+    let outcome = holding.await.map_err(|ended| match ended {
         Ended::Failed(error) => error,
-        Ended::Lost(reason) => CliError::Failed(format!(
-            "the lock '{}' is lost: {reason}; check how far the command got, and run it again",
-            arguments.name.to_string_lossy()
-        )),
+        Ended::Lost(reason) => lost(&arguments.name, reason),
     });
     // Closing the session releases the lock. If the close fails, the session expires.
     let _ = session.close(context.timeout()).await;
     outcome
 }
 
+fn lost(name: &OsStr, reason: impl Display) -> CliError {
+    let name = name.display();
+    CliError::Failed(format!("the lock '{name}' is lost: {reason}; check how far the command got, and run it again"))
+}
+
 /// The reason why the command has no exit status.
 enum Ended {
-    /// This process has lost the lock, or its place in the queue for the lock.
+    /// This process has lost its place in the queue for the lock.
     Lost(String),
     Failed(CliError),
 }
@@ -88,45 +98,69 @@ impl<E: Into<CliError>> From<E> for Ended {
 }
 
 async fn hold(
+    name: &OsStr,
     command: &[OsString],
     prefix: &Bytes,
     session: &HttpSession,
     context: &CommandContext,
 ) -> Result<ExitCode, Ended> {
     let mut signals = Signals::catch().map_err(CliError::io("cannot listen for signals"))?;
-    let mut lost = pin!(session.keep());
+    let key: Bytes = [prefix, session.id().to_string().as_bytes()].concat().into();
     let revision = tokio::select! {
         biased;
-        reason = &mut lost => return Err(Ended::Lost(reason.to_string())),
+        reason = session.keep() => return Err(Ended::Lost(reason.to_string())),
         signal = signals.next() => return Ok(ended_by(signal.as_raw())),
-        revision = acquire(prefix, session, context) => revision?,
+        revision = acquire(prefix, &key, session, context) => revision?,
     };
-    let [program, rest @ ..] = command else {
-        return Err(CliError::Usage("there is no command; name one after '--'".to_owned()).into());
+    let mut guard = Guard::spawn(name, command, revision, session).map_err(CliError::io("cannot start the command"))?;
+    let renew = async || {
+        sleep((session.ttl() / RENEWALS_PER_TTL).saturating_sub(session.confirmed().elapsed())).await;
+        session.renew().await
     };
-    let mut command = Command::new(program);
-    command.args(rest).env("QUORATE_LOCK_REVISION", revision.to_string());
-    let group = ProcessGroup::spawn(command);
-    let mut group = group.map_err(|source| CliError::NoSuchCommand { command: program.clone(), source })?;
+    let (mut renewal, mut deletion) = (pin!(renew().fuse()), pin!(wait_for_deletion(&key, revision, context).fuse()));
     loop {
         tokio::select! {
-            status = group.wait() => return Ok(exit_code(status.map_err(CliError::io("cannot wait for the command"))?)),
-            signal = signals.next() => group.signal(signal).map_err(CliError::io("cannot signal the command"))?,
-            reason = &mut lost => {
-                group.stop().await.map_err(CliError::io("the lock is lost, and the command cannot be stopped"))?;
-                return Err(Ended::Lost(reason.to_string()));
+            code = guard.wait() => return Ok(code.map_err(CliError::io("cannot wait for the command"))?),
+            signal = signals.next() => guard.signal(signal),
+            () = &mut deletion => guard.on_lost("its key was deleted".to_owned()),
+            renewed = &mut renewal => match renewed {
+                Ok(()) => {
+                    guard.on_renewed(session);
+                    renewal.set(renew().fuse());
+                }
+                Err(reason) => guard.on_lost(reason.to_string()),
+            },
+        }
+    }
+}
+
+/// Returns when the key that was created at `revision` is deleted, for example because an admin has closed its session.
+async fn wait_for_deletion(key: &Bytes, revision: u64, context: &CommandContext) {
+    let mut from = Some(WatchPosition::before(revision + 1));
+    loop {
+        if let Ok(mut watch) = context.client.watch(WatchRequest { prefix: key.clone(), from, timeout: context.timeout() }).await {
+            while let Ok(change) = watch.next().await {
+                if change.item.is_none() && change.key.0 == key {
+                    return;
+                }
             }
+        }
+        sleep(context.timeout()).await;
+        // The history may be compacted by now, so read the key, and watch from that read on.
+        match context.client.get(key, context.read(Consistency::Linearizable)).await {
+            Ok(Some(found)) => from = Some(WatchPosition::before(found.revision + 1)),
+            Ok(None) => return,
+            Err(_) => {}
         }
     }
 }
 
 /// Creates this session's key, and waits until all keys created earlier are gone. Returns the key's creation revision.
-async fn acquire(prefix: &Bytes, session: &HttpSession, context: &CommandContext) -> Result<u64, Ended> {
-    let key: Bytes = [prefix, session.id().to_string().as_bytes()].concat().into();
+async fn acquire(prefix: &Bytes, key: &Bytes, session: &HttpSession, context: &CommandContext) -> Result<u64, Ended> {
     let options = WriteOptions { ephemeral: true, timeout: context.timeout(), ..WriteOptions::default() };
     // The value helps a user who lists the keys.
     let holder = format!("process {}", std::process::id());
-    let own = session.put(&key, holder.into(), options).await?.revision;
+    let own = session.put(key, holder.into(), options).await?.revision;
     let request = ScanRequest { prefix: Some(prefix.clone()), ..ScanRequest::default() };
     let mut scan = context.client.scan_all(request, context.read(Consistency::Linearizable));
     let mut queue = Queue { own: key.clone(), before: BTreeSet::new() };
@@ -149,7 +183,7 @@ async fn acquire(prefix: &Bytes, session: &HttpSession, context: &CommandContext
     }
     // A process that was paused for longer than the time to live has lost its place. So the last check before the
     // command starts is a linearizable read.
-    let found = context.client.get(&key, context.read(Consistency::Linearizable)).await?;
+    let found = context.client.get(key, context.read(Consistency::Linearizable)).await?;
     if found.is_some_and(|found| found.mod_revision == own) { Ok(own) } else { Err(place_lost()) }
 }
 
@@ -181,16 +215,6 @@ fn prefix_of(name: &OsStr) -> Result<Bytes, CliError> {
         return Err(CliError::Usage("a lock's name has at least one byte and no '/'; choose another".to_owned()));
     }
     Ok([&b"locks/"[..], name.as_bytes(), b"/"].concat().into())
-}
-
-/// Returns the exit code as a shell does: the command's status, or 128 plus the signal that ended it.
-fn exit_code(status: ExitStatus) -> ExitCode {
-    match (status.code(), status.signal()) {
-        // The cast is exact: an exit status has eight bits.
-        (Some(code), _) => ExitCode::from(code as u8),
-        (None, Some(signal)) => ended_by(signal),
-        (None, None) => ExitCode::FAILURE,
-    }
 }
 
 fn ended_by(signal: i32) -> ExitCode {

@@ -17,7 +17,6 @@ pub(crate) mod one_cluster;
 mod options;
 pub mod output;
 mod placement;
-mod process_group;
 pub mod session;
 pub(crate) mod survey;
 mod txn;
