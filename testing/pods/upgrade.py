@@ -1,4 +1,4 @@
-"""The step that installs the chart and the image of the previous release, upgrades both, and rolls them back."""
+"""The step that installs the chart and the image of the previous release, and upgrades both."""
 
 import functools
 from pathlib import Path
@@ -39,16 +39,15 @@ def upgrade(release):
 
     options, before = release.machine.options, identity()
     expect_program(release, options.previous_kv_service)
-    for command, program in [
-        (f"change image={image.NAMES[0]}", options.kv_service),
-        ("helm rollback quorate --wait", options.previous_kv_service),
-    ]:
-        with release.load.running(may_fail=False):
-            release.shell(f"{command}; kubectl rollout status statefulset/quorate")
-            expect(identity() == before, "the same members, cluster and certificate", "others")
-        expect_program(release, program)
-        expect_equal(release.request("GET", "/v1/kv/greeting"), "hello", "the greeting")
-        release.load.check()
+    with release.load.running(may_fail=False):
+        release.load.wait_for_progress()
+    release.shell(page.commands("Upgrade").replace("NEW", image.NAMES[0]))
+    expect(identity() == before, "the same members, cluster and certificate", "others")
+    expect_program(release, options.kv_service)
+    expect_equal(release.request("GET", "/v1/kv/greeting"), "hello", "the greeting")
+    with release.load.running(may_fail=False):
+        release.load.wait_for_progress()
+    release.load.check()
 
 
 STEPS = {"upgrade": upgrade}

@@ -7,7 +7,7 @@ mod conformance;
 mod history;
 #[cfg(target_os = "linux")]
 mod large_delete;
-mod leases;
+pub mod leases;
 pub mod migration;
 mod recorded_cases;
 mod recovery;

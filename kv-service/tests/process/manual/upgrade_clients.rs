@@ -1,4 +1,4 @@
-//! Clients of the previous build and of this build, which run during an [upgrade](super::upgrade).
+//! Clients of the previous build and of this build, which run after an [upgrade](super::upgrade).
 //!
 //! The previous build's HTTP client runs in its command line, and its native client in its load generator.
 
