@@ -53,8 +53,8 @@ KV_SERVICE ?=
 COMPARE ?=
 KV_ENGINES ?=
 
-# The git ref that `make test-upgrade`, `make test-pods` and `make semver` compare with; by default the latest release before this version.
-PREVIOUS ?= $(shell cat $$(printf '%s\n' $(sort $(wildcard testing/releases/[0-9]*) $(RELEASE)) | sort -V | grep -B1 -xF $(RELEASE) | head -n 1)/commit)
+# The git ref that `make test-upgrade`, `make test-pods` and `make semver` compare with; by default the latest tagged release.
+PREVIOUS ?= $(shell cat $$(ls testing/releases/*/commit | sort -V | tail -n 1))
 # A kv-service of that ref, which is then not built.
 PREVIOUS_KV_SERVICE ?=
 # The git ref of a build with an earlier data format and protocol, whose data `make test-upgrade` imports.
@@ -91,7 +91,7 @@ Start here:
   make demo          run three nodes in memory, after a short build [ENGINE=raft|mencius|...]
   make cluster       run three nodes on disk [ENGINE=raft|paxos|quepaxa] [NODES=3]
   make test          test every feature with every engine
-  make lint          check the format, clippy, rustdoc, licences, links and workflows
+  make lint          check the format, clippy, rustdoc, licences, links, scripts and workflows
   make compare       measure the engines side by side [PLAN=FILE|all] [HOSTS=FILE] [AGAINST=URL-or-FILE] [FLAGS=--fresh]
   make simulate      compare the engines in virtual time [PLAN=FILE|all] [PROFILE=release] [FLAGS='--shard 0/8']
 
@@ -121,7 +121,7 @@ Scheduled checks (.ci/scheduled runs them all):
   make fuzz              fuzz each target; needs cargo-fuzz [MINUTES=10] [TARGET=name]
   make test-kubernetes   run Kubernetes' control plane on each engine [ENGINE=name] [STEPS=names]
   make test-pods         test the chart, Compose and compare in pods; needs root [ENGINE=name] [STEPS=names] [KV_SERVICE=path] [COMPARE=path] [KV_ENGINES=path]
-  make test-upgrade      upgrade the service and embedded programs from the previous release, and go back [PREVIOUS=git-ref]
+  make test-upgrade      upgrade the service and embedded programs from the previous release [PREVIOUS=git-ref]
   make test-service-levels  measure goodput under overload, and pauses; needs a quiet machine
   make test-embedding    build and test the SQLite example outside the repository, as the guide says
   make semver            list the incompatible changes of the library's API since the previous release [PREVIOUS=git-ref]
@@ -269,6 +269,8 @@ lint: deps
 	scripts/test-check-release
 	scripts/check-docs
 	scripts/check-words
+	scripts/test-check-scripts
+	scripts/check-scripts
 	scripts/tool actionlint
 	$(CARGO) fmt --all --check
 	rustfmt --edition 2024 --check benches/zookeeper/src/main.rs
