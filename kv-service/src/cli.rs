@@ -166,7 +166,9 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 /// that a new commit does not recompile this library.
 pub fn run_with_commit(commit: &str, arguments: Vec<OsString>) -> ExitCode {
     let outcome = match arguments.split_first() {
-        Some((name, rest)) if name == lock::guard::PROGRAM_NAME => block_on(Builder::new_current_thread(), lock::guard::run(rest)),
+        Some((name, rest)) if name == lock::guard::PROGRAM_NAME => {
+            block_on(Builder::new_current_thread(), lock::guard::run(rest))
+        }
         _ => parse_and_execute(commit, &arguments),
     };
     outcome.unwrap_or_else(|error| {

@@ -355,7 +355,8 @@ mod tests {
         let text = "\u{feff}quota_mb = \"2GiB\"\r\nhistory_mb = 70\r\nkey_bytes_max = \"1k\"\r\n";
         file.write_all(&Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes))).unwrap();
         let matches = Settings::augment_args(clap::Command::new("kv")).get_matches_from(["kv", "--memory-mb=1G"]);
-        let Settings { quota_mb, history_mb, key_bytes_max, memory_mb, .. } = Settings::load(file.path(), &matches).unwrap();
+        let Settings { quota_mb, history_mb, key_bytes_max, memory_mb, .. } =
+            Settings::load(file.path(), &matches).unwrap();
         assert_eq!([quota_mb, history_mb, key_bytes_max, memory_mb], [2048, 70, 1024, 1024].map(Some));
     }
 

@@ -56,7 +56,11 @@ impl Authority {
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let signed = params.self_signed(&key)?;
-        Ok(Authority { certificate: signed.der().clone(), certificate_pem: signed.pem(), issuer: Issuer::new(params, key) })
+        Ok(Authority {
+            certificate: signed.der().clone(),
+            certificate_pem: signed.pem(),
+            issuer: Issuer::new(params, key),
+        })
     }
 
     /// Reads `ca.pem` and `ca.key` from `dir`.
@@ -76,7 +80,8 @@ impl Authority {
                 .is_ok_and(|(_, parsed)| *parsed.public_key().subject_public_key.data == *key.public_key_raw())
         };
         let certificate = certificates(&ca).map_err(bad_ca)?.into_iter().find(has_key);
-        let certificate = certificate.ok_or_else(|| bad_ca(format!("none of its certificates belongs to {CA_KEY_FILE}")))?;
+        let certificate =
+            certificate.ok_or_else(|| bad_ca(format!("none of its certificates belongs to {CA_KEY_FILE}")))?;
         let issuer = Issuer::from_ca_cert_der(&certificate, key).map_err(|error| bad_ca(error.to_string()))?;
         Ok(Authority { certificate, certificate_pem: input::pem::text(&ca), issuer })
     }

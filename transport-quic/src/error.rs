@@ -51,7 +51,9 @@ pub enum TransportError {
         source: io::Error,
     },
     /// A certificate or key file has invalid content.
-    #[error("{path} contains no valid {expected}: {reason}; correct it, or get a new one from your authority or 'kv-service cert'")]
+    #[error(
+        "{path} contains no valid {expected}: {reason}; correct it, or get a new one from your authority or 'kv-service cert'"
+    )]
     Content {
         /// The invalid file.
         path: PathBuf,

@@ -179,7 +179,8 @@ mod tests {
     fn the_plan_and_the_default_model_are_valid_and_a_wrong_model_names_its_field() {
         plan().unwrap().prepare_simulation().unwrap();
         let (model, file) = (read_model(None).unwrap(), tempfile::NamedTempFile::new().unwrap());
-        std::fs::write(&file, toml::to_string(&CostModel { sync_us: vec![[0, 9], [1000, 1]], ..model }).unwrap()).unwrap();
+        std::fs::write(&file, toml::to_string(&CostModel { sync_us: vec![[0, 9], [1000, 1]], ..model }).unwrap())
+            .unwrap();
         assert!(read_model(Some(file.path())).unwrap_err().to_string().contains("give sync_us ascending pairs"));
     }
 }

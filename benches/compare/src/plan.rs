@@ -202,7 +202,8 @@ impl Plan {
         }
         let mut plans = BTreeMap::new();
         for path in files {
-            let plan = input::text::read_file(&path).map_err(BoxError::from).and_then(|text| Plan::parse(&text, engines));
+            let plan =
+                input::text::read_file(&path).map_err(BoxError::from).and_then(|text| Plan::parse(&text, engines));
             let plan = plan.map_err(|error| format!("{}: {}", path.display(), error.to_string().trim_end()))?;
             plans.insert(path.file_stem().unwrap_or_default().display().to_string(), Plan { path, ..plan });
         }

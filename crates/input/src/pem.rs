@@ -19,7 +19,9 @@ const PARAMETERS: &str = "PARAMETERS";
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PemError {
     /// The file has no section with this label.
-    #[error("it has no line BEGIN {0}, so it is another file, or is in a binary format that 'openssl' can convert to PEM")]
+    #[error(
+        "it has no line BEGIN {0}, so it is another file, or is in a binary format that 'openssl' can convert to PEM"
+    )]
     Missing(&'static str),
     /// The section with this number, counted from 1, is incomplete or is not base64.
     #[error("its PEM section {0} is cut off or damaged")]

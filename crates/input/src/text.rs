@@ -71,7 +71,8 @@ mod tests {
         for text in ["Grüße\n\nb", "Grüße\n\nb\n", "Grüße\r\n\r\nb\r\n", "Grüße\r\n\r\nb\r"] {
             let marked = format!("\u{feff}{text}");
             let utf16 = |order: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(order).collect();
-            let files: [Vec<u8>; 4] = [text.into(), marked.clone().into(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)];
+            let files: [Vec<u8>; 4] =
+                [text.into(), marked.clone().into(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)];
             for bytes in files {
                 assert_eq!(read(&bytes[..]).unwrap(), "Grüße\n\nb", "{bytes:?}");
                 assert_eq!(decode_slice(&bytes), text.as_bytes());

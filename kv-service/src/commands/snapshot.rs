@@ -103,7 +103,12 @@ pub(crate) async fn run(command: SnapshotCommand) -> Result<(), ServiceError> {
     }
 }
 
-async fn save(context: &CommandContext, file: &Path, stale: bool, schedule: Option<&Schedule<'_>>) -> Result<(), ServiceError> {
+async fn save(
+    context: &CommandContext,
+    file: &Path,
+    stale: bool,
+    schedule: Option<&Schedule<'_>>,
+) -> Result<(), ServiceError> {
     context.check_one_cluster().await?;
     refuse_existing(file)?;
     let consistency = if stale { Consistency::Stale } else { Consistency::Linearizable };

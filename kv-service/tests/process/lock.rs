@@ -67,11 +67,10 @@ async fn the_next_holder_never_meets_the_command_of_a_paused_lock() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_outlives_neither_lock_nor_its_guard_nor_its_key() {
     let cluster = Cluster::start("quepaxa", 1).await;
-    let ends: [&dyn Fn(&Holder); 3] = [
-        &|holder| signal(holder.lock.child.id(), "KILL"),
-        &|holder| signal(holder.guard, "KILL"),
-        &|_| drop(cluster.output_of("del --prefix locks/")),
-    ];
+    let ends: [&dyn Fn(&Holder); 3] =
+        [&|holder| signal(holder.lock.child.id(), "KILL"), &|holder| signal(holder.guard, "KILL"), &|_| {
+            drop(cluster.output_of("del --prefix locks/"))
+        }];
     for end in ends {
         let mut holder = Holder::start(&cluster, 100 * TTL);
         end(&holder);

@@ -15,7 +15,8 @@ async fn commands_keep_working_after_all_members_were_replaced(engine: &'static 
     let mut cluster = Cluster::start(engine, 1).await;
     let backups = cluster.directory.path().join("backups");
     let mut watch = Running::start(&mut cluster.kv(&["watch", "k", "--from-revision=1", "--count=1"]));
-    let mut lock = Running::start(&mut cluster.kv(&["lock", "l", "--ttl=20", "--", "sh", "-c", "echo holds; sleep 99"]));
+    let mut lock =
+        Running::start(&mut cluster.kv(&["lock", "l", "--ttl=20", "--", "sh", "-c", "echo holds; sleep 99"]));
     let mut prompt = cluster.kv(&["repl"]).stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
     let mut schedule = Running::start(cluster.kv(&["snapshot", "save", "--every=1s"]).arg(&backups));
     assert_eq!(lock.line(), "holds");

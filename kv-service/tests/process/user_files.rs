@@ -22,7 +22,11 @@ async fn scripts_transactions_and_secrets_may_come_from_windows() {
     assert_eq!(ask(&cluster.http(1), "POST", "/v1/txn", &[], &append).status, 200);
     assert_eq!(ask(&cluster.etcd(1).address(), "POST", "/v3/kv/range", &[], &saved(r#"{"key":"YQ=="}"#)).status, 200);
     run_with_input(&mut cluster.kv(&["append", "a", "-"]), &saved("4")).ok();
-    assert_eq!(cluster.http_client(&[1]).get("a").await.unwrap().unwrap(), format!("123{}", saved("4")), "a value is bytes");
+    assert_eq!(
+        cluster.http_client(&[1]).get("a").await.unwrap().unwrap(),
+        format!("123{}", saved("4")),
+        "a value is bytes"
+    );
 
     let token = cluster.enable_auth().await;
     let mut add = cluster.kv(&["user", "add", "ada", "--password"]);
@@ -49,10 +53,13 @@ async fn every_stream_tells_a_proxy_not_to_buffer_it() {
     let cluster = Cluster::start_with_etcd("paxos", 1, &[]).await;
     cluster.http_client(&[1]).snapshot().await.unwrap();
     let (http, etcd, create) = (cluster.http(1), cluster.etcd(1).address(), r#"{"create_request":{"key":"YQ=="}}"#);
-    for (address, line, body) in [(&http, "GET /v1/watch", ""), (&http, "GET /v1/snapshot", ""), (&etcd, "POST /v3/watch", create)] {
+    for (address, line, body) in
+        [(&http, "GET /v1/watch", ""), (&http, "GET /v1/snapshot", ""), (&etcd, "POST /v3/watch", create)]
+    {
         let mut stream = TcpStream::connect(address).unwrap();
         write!(stream, "{line} HTTP/1.1\r\nhost: {address}\r\ncontent-length: {}\r\n\r\n{body}", body.len()).unwrap();
-        let head = Vec::from_iter(BufReader::new(stream).lines().map(Result::unwrap).take_while(|line| !line.is_empty()));
+        let head =
+            Vec::from_iter(BufReader::new(stream).lines().map(Result::unwrap).take_while(|line| !line.is_empty()));
         assert!(head.iter().any(|header| header.eq_ignore_ascii_case("x-accel-buffering: no")), "{line}: {head:?}");
     }
 }

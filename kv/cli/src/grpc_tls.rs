@@ -24,7 +24,9 @@ pub(crate) fn connector(cacert: &Path, identity: Option<(&Path, &Path)>) -> Resu
     let mut config = match identity {
         Some((cert, key)) => {
             let private_key = read(key, pem::private_key)?;
-            builder.with_client_auth_cert(read(cert, pem::certificates)?, private_key).map_err(|error| unusable(cert, error))?
+            builder
+                .with_client_auth_cert(read(cert, pem::certificates)?, private_key)
+                .map_err(|error| unusable(cert, error))?
         }
         None => builder.with_no_client_auth(),
     };

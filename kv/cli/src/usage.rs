@@ -37,7 +37,8 @@ const ETCDCTL_ONLY: &[&str] = &["alarm", "role"];
 /// what the user typed.
 pub fn one_line(error: &clap::Error, parser: &clap::Command, words: &[OsString]) -> String {
     // The message of the standard library does not say what to write.
-    let text = error.render().to_string().replace("invalid digit found in string", "write a whole number, with digits only");
+    let text =
+        error.render().to_string().replace("invalid digit found in string", "write a whole number, with digits only");
     let mut parts: Vec<String> = text
         .split("\n\n")
         .filter(|part| !part.trim_start().starts_with("Usage:") && !part.starts_with("For more information"))

@@ -62,7 +62,9 @@ impl Lock {
                     return Ok(Lock { client: client.clone(), key, session, revision });
                 }
                 // The session has changed meanwhile, so it is unclear which session owns the key.
-                Some(revision) => Lock { client: client.clone(), key: key.clone(), session, revision }.release().await?,
+                Some(revision) => {
+                    Lock { client: client.clone(), key: key.clone(), session, revision }.release().await?
+                }
                 None => wait_until_gone(client, &key, outcome.revision).await?,
             }
         }

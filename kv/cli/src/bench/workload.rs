@@ -115,7 +115,8 @@ impl FromStr for Sizes {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Sizes, String> {
-        let number = |text: &str| input::size::bytes(text).ok()?.try_into().ok().filter(|bytes| *bytes <= VALUE_BYTES_MAX);
+        let number =
+            |text: &str| input::size::bytes(text).ok()?.try_into().ok().filter(|bytes| *bytes <= VALUE_BYTES_MAX);
         let lowercase = text.to_ascii_lowercase();
         let (zipfian, range) = lowercase.strip_prefix("zipfian:").map_or((false, text), |range| (true, range));
         let sizes = match range.split_once("..") {

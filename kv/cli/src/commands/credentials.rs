@@ -58,7 +58,8 @@ impl CredentialArgs {
 pub(crate) fn password_in(variable: &str) -> Result<Option<String>, CliError> {
     let Some(value) = std::env::var_os(variable) else { return Ok(None) };
     // A shell drops the NULs of UTF-16, so such a value cannot be decoded any more.
-    let text = value.to_str().ok_or(TextError::Encoding { line: 1 }).and_then(|text| input::text::read(text.as_bytes()));
+    let text =
+        value.to_str().ok_or(TextError::Encoding { line: 1 }).and_then(|text| input::text::read(text.as_bytes()));
     text.map(Some).map_err(CliError::text(format!("cannot read {variable}")))
 }
 
@@ -68,7 +69,8 @@ pub(crate) fn password_in(variable: &str) -> Result<Option<String>, CliError> {
 /// [`CliError::Usage`] if the two passwords differ, and [`CliError::Io`] if the password cannot be read.
 pub fn new_password() -> Result<Secret, CliError> {
     if !io::stdin().is_terminal() {
-        let line = input::text::lines(io::stdin()).next().transpose().map_err(CliError::text("cannot read the password"))?;
+        let line =
+            input::text::lines(io::stdin()).next().transpose().map_err(CliError::text("cannot read the password"))?;
         return Ok(Secret(line.unwrap_or_default()));
     }
     let password = ask("New password: ")?;

@@ -69,7 +69,8 @@ pub async fn run(arguments: LockArgs) -> Result<ExitCode, CliError> {
         Ok(session) => session,
         Err(error) => return Err(context.explain(error.into()).await),
     };
-    let holding = context.client.following_members(hold(&arguments.name, &arguments.command, &prefix, &session, &context));
+    let holding =
+        context.client.following_members(hold(&arguments.name, &arguments.command, &prefix, &session, &context));
     let outcome = holding.await.map_err(|ended| match ended {
         Ended::Failed(error) => error,
         Ended::Lost(reason) => lost(&arguments.name, reason),
@@ -138,7 +139,9 @@ async fn hold(
 async fn wait_for_deletion(key: &Bytes, revision: u64, context: &CommandContext) {
     let mut from = Some(WatchPosition::before(revision + 1));
     loop {
-        if let Ok(mut watch) = context.client.watch(WatchRequest { prefix: key.clone(), from, timeout: context.timeout() }).await {
+        if let Ok(mut watch) =
+            context.client.watch(WatchRequest { prefix: key.clone(), from, timeout: context.timeout() }).await
+        {
             while let Ok(change) = watch.next().await {
                 if change.item.is_none() && change.key.0 == key {
                     return;

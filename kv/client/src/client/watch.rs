@@ -254,8 +254,7 @@ impl WatchTask {
     /// Delivers the changes of one stream.
     async fn read_stream(&mut self, cluster: ClusterId) -> StreamEnd {
         let inner = &self.client.inner;
-        let link =
-            self.link.get_or_insert_with(|| inner.watch_links.select(&inner.dialer, &inner.status, cluster));
+        let link = self.link.get_or_insert_with(|| inner.watch_links.select(&inner.dialer, &inner.status, cluster));
         let mut events = link.subscribe(WatchRequest { range: self.range.clone(), from: self.position });
         loop {
             let end = match events.next().await {

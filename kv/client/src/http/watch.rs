@@ -73,7 +73,8 @@ impl HttpClient {
     /// [`OtherCluster`](crate::protocol::ErrorCode::OtherCluster) if the position belongs to another cluster.
     pub async fn watch(&self, request: WatchRequest) -> Result<Watch, HttpError> {
         let WatchRequest { prefix, from, timeout } = request;
-        let (client, _discovery) = (self.clone(), runtime::spawn(discovery::follow(self.endpoints.clone())).abort_on_drop());
+        let (client, _discovery) =
+            (self.clone(), runtime::spawn(discovery::follow(self.endpoints.clone())).abort_on_drop());
         let mut watch = Watch { client, prefix, timeout, position: from, stream: None, interruptions: 0, _discovery };
         if from.is_some() {
             watch.stream = Some(watch.connect().await?);

@@ -7,7 +7,9 @@ use axum::extract::{Request, State};
 use axum::response::Response;
 use consensus_api::SnapshotId;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
-use kv_api::protocol::{BUFFERING_HEADER, CONSISTENCY_PARAMETER, SNAPSHOT_ID_PARAMETER, SNAPSHOT_INDEX_HEADER, SnapshotReply};
+use kv_api::protocol::{
+    BUFFERING_HEADER, CONSISTENCY_PARAMETER, SNAPSHOT_ID_PARAMETER, SNAPSHOT_INDEX_HEADER, SnapshotReply,
+};
 
 use super::context::{ApiResult, SharedContext, read_response};
 use super::errors::ApiError;

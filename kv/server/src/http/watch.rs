@@ -23,7 +23,8 @@ use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use kv_api::KeyRange;
 use kv_api::WatchPosition;
 use kv_api::protocol::{
-    BUFFERING_HEADER, FROM_REVISION_PARAMETER, KEEP_ALIVE_HEADER, KEEP_ALIVE_INTERVAL, LAST_EVENT_ID_HEADER, PREFIX_PARAMETER, WatchEvent,
+    BUFFERING_HEADER, FROM_REVISION_PARAMETER, KEEP_ALIVE_HEADER, KEEP_ALIVE_INTERVAL, LAST_EVENT_ID_HEADER,
+    PREFIX_PARAMETER, WatchEvent,
 };
 use kv_core::Error;
 use kv_core::watch::Watcher;

@@ -226,10 +226,7 @@ fn final_event(error: Error) -> WatchEvent {
 }
 
 /// Counts the start of a watch in the metrics.
-async fn measured(
-    service: &Service,
-    start: impl Future<Output = Result<Watcher, Error>>,
-) -> Result<Watcher, Error> {
+async fn measured(service: &Service, start: impl Future<Output = Result<Watcher, Error>>) -> Result<Watcher, Error> {
     let timer = service.metrics().start_timer(Interface::Native, Operation::Watch);
     let started = start.await;
     timer.stop(started.as_ref().map_or_else(|error| Outcome::of_status(error.code().status()), |_| Outcome::Ok));

@@ -53,7 +53,10 @@ const NOT_RENEWED: &str = "its session was not renewed in time";
 #[derive(Serialize, Deserialize)]
 enum Message {
     /// The first message, and one after each renewal. The time is counted from the machine's boot.
-    Deadline { kill_at: Duration, grace: Duration },
+    Deadline {
+        kill_at: Duration,
+        grace: Duration,
+    },
     Signal(i32),
     Lost(String),
 }

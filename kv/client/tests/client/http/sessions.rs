@@ -198,7 +198,9 @@ async fn keep_returns_when_the_session_has_expired() {
 #[tokio::test]
 async fn keep_tries_again_until_the_earliest_expiry() {
     let rejection = Action::error(500, "internal");
-    let node = FakeHttpNode::start([alive(3000, 1), rejection.clone(), rejection, Action::error(409, "session_expired")]).await;
+    let node =
+        FakeHttpNode::start([alive(3000, 1), rejection.clone(), rejection, Action::error(409, "session_expired")])
+            .await;
     let session = session(&[&node]).await;
     assert!(session.time_left() < Duration::from_millis(2971), "a node's clock may run 1 % faster");
     assert_eq!(session.keep().await.code(), Some(ErrorCode::SessionExpired));
