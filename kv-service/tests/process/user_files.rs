@@ -30,7 +30,8 @@ async fn scripts_transactions_and_secrets_may_come_from_windows() {
 
     let token = cluster.enable_auth().await;
     let mut add = cluster.kv(&["user", "add", "ada", "--password"]);
-    run_with_input(add.env("QUORATE_TOKEN", saved(&token)), &saved("secret-word")).ok();
+    run_with_input(add.env("QUORATE_TOKEN", saved(&token)), &saved("secret-word ")).fails(2, &["white space"]);
+    run_with_input(&mut add, &saved("secret-word")).ok();
     for password in ["secret-word", "\u{feff}secret-word\r"] {
         run(cluster.kv(&["auth", "status", "--user=ada"]).env("QUORATE_PASSWORD", password)).ok();
     }

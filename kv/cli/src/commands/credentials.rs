@@ -66,12 +66,19 @@ pub(crate) fn password_in(variable: &str) -> Result<Option<String>, CliError> {
 /// Reads a new password: asks twice on a terminal, and otherwise reads one line of standard input.
 ///
 /// # Errors
-/// [`CliError::Usage`] if the two passwords differ, and [`CliError::Io`] if the password cannot be read.
+/// [`CliError::Usage`] if the two passwords differ, or if the line is no text or has white space at an end.
+/// [`CliError::Io`] if the password cannot be read.
 pub fn new_password() -> Result<Secret, CliError> {
     if !io::stdin().is_terminal() {
         let line =
             input::text::lines(io::stdin()).next().transpose().map_err(CliError::text("cannot read the password"))?;
-        return Ok(Secret(line.unwrap_or_default()));
+        let password = line.unwrap_or_default();
+        // Windows' `echo word > FILE` leaves a space, which the user would never type.
+        if password.trim() != password {
+            let message = "the password begins or ends with white space; remove it, or type the password at a terminal";
+            return Err(CliError::Usage(message.to_owned()));
+        }
+        return Ok(Secret(password));
     }
     let password = ask("New password: ")?;
     if ask("Repeat it: ")? != password {

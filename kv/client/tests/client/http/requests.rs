@@ -115,6 +115,7 @@ async fn a_status_is_read_with_every_field() {
             "id": 1, "address": "127.0.0.1:7001", "store": "0a", "voter": true, "outgoing": false,
             "matched_index": 10, "behind": 0,
         }],
+        "placement": {"round_trips_us": {}, "put_latencies_us": {}},
         "something_newer": 1,
     });
     let node = FakeHttpNode::start([Action::ok(body)]).await;
