@@ -167,6 +167,6 @@ async fn a_removed_node_sends_no_client_to_the_leader_that_it_knew_last() {
     for (nodes, expected) in [([1, 2], Some(NodeId(2))), ([2, 3], None)] {
         log.status.lock().engine.membership = Membership::of_voters(nodes.map(member)).into();
         log.status.lock().engine.leader = Some(NodeId(2));
-        assert_eq!(crate::native::view::View::of(&log.service()).leader_for(true).node, expected);
+        assert_eq!(crate::native::view::View::of(&log.service()).leader.node, expected);
     }
 }
