@@ -170,3 +170,11 @@ async fn a_removed_node_sends_no_client_to_the_leader_that_it_knew_last() {
         assert_eq!(crate::native::view::View::of(&log.service()).leader.node, expected);
     }
 }
+
+#[tokio::test]
+async fn a_node_whose_quorum_is_silent_names_no_leader() {
+    let log = FakeLog::alone();
+    log.status.lock().engine.leader = Some(consensus_api::NodeId(1));
+    log.status.lock().is_quorum_silent = true;
+    assert_eq!(crate::native::view::View::of(&log.service()).leader.node, None);
+}
