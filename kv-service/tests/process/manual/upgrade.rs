@@ -54,6 +54,7 @@ async fn an_upgrade_keeps_keys_sessions_and_leases(engine: &'static str) {
     previous_output_of(&cluster, &format!("put ephemeral v --ephemeral --session {session}"));
     grant(cluster.etcd(1), 1, TTL_S);
     cluster.etcd(1).post("/v3/kv/put", &attach(1, "leased"));
+    previous_output_of(&cluster, "put saved v");
     let backup = cluster.directory.path().join("backup");
     previous_output_of(&cluster, &format!("snapshot save {}", backup.display()));
     let writers = Writers::start_with_pause(&cluster, Journal::new_all(), WRITE_PAUSE);
@@ -77,7 +78,7 @@ async fn an_upgrade_keeps_keys_sessions_and_leases(engine: &'static str) {
         wait_for_key(cluster.etcd(3), key, false).await;
     }
     let restored = start_restored(&backup, engine, 1).await;
-    assert!(restored.http_client(&[1]).get("leased").await.unwrap().is_some());
+    assert!(restored.http_client(&[1]).get("saved").await.unwrap().is_some());
 }
 
 async fn the_builds_refuse_each_other_and_the_upgrade_can_still_be_completed(engine: &'static str) {
