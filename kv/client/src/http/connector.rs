@@ -15,12 +15,12 @@ use tower_service::Service;
 
 use super::tcp::{Socket, TcpConnector};
 use crate::error::HttpError;
-use crate::tls::{ClientTls, OTHER_HOST};
+use crate::tls::{ClientTls, OLD_TLS, OTHER_HOST, lacks_tls13};
 
 /// The time limit for name lookup, TCP and TLS together.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Endpoint {
     is_https: bool,
     /// Whether the user explicitly asked for plain HTTP by writing `http://`.
@@ -50,6 +50,11 @@ impl Endpoint {
     pub(super) fn redirect(&self, location: Uri) -> Option<Endpoint> {
         let is_https = self.is_https || location.scheme() == Some(&Scheme::HTTPS);
         Some(Endpoint { is_https, authority: location.into_parts().authority?, ..*self })
+    }
+
+    /// Returns the endpoint of a member whose HTTP address this endpoint has named. The rule of a redirect applies.
+    pub(super) fn member(&self, address: &str) -> Option<Endpoint> {
+        self.redirect(address.parse().ok()?)
     }
 
     /// Returns whether a password or token may be sent to this endpoint. A user who forgets to configure certificates
@@ -114,6 +119,9 @@ pub(super) fn not_sent(error: &legacy::Error) -> Option<&'static str> {
     let tls = tls_error(error);
     if error.is_connect() && matches!(tls, Some(rustls::Error::InvalidMessage(_))) {
         return Some("it does not speak TLS, so its address needs http://");
+    }
+    if tls.is_some_and(lacks_tls13) {
+        return Some(OLD_TLS);
     }
     // Over HTTP/1, hyper cancels only requests that it has not begun to write.
     let is_canceled = error.source().and_then(|source| source.downcast_ref()).is_some_and(hyper::Error::is_canceled);

@@ -125,6 +125,18 @@ async fn a_rejection_by_another_node_leaves_the_outcome_of_an_earlier_copy_unkno
 }
 
 #[tokio::test]
+async fn a_write_whose_proxy_has_lost_the_node_may_have_been_applied() {
+    for status in 502..=504 {
+        let lost = Action::Response { status, headers: vec![], body: "<html>Bad Gateway</html>".into() };
+        let node = first_node([lost.clone(), written(), lost]).await;
+        assert_eq!(put(&session(&[&node]).await, TIMEOUT).await, Ok(1));
+        let client = HttpClient::new([node.endpoint()]).unwrap();
+        let outcome = client.put(b"k", "v".into(), WriteOptions::default()).await;
+        assert!(matches!(outcome, Err(HttpError::Unknown { .. })), "{status}: {outcome:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_timed_out_write_is_acknowledged_so_it_cannot_be_applied_later() {
     let node = first_node([Action::Hang, written()]).await;
     let session = session(&[&node]).await;
@@ -181,6 +193,17 @@ async fn keep_returns_when_the_session_has_expired() {
     let node = FakeHttpNode::start([alive(900, 1), alive(900, 1), Action::error(409, "session_expired")]).await;
     let error = session(&[&node]).await.keep().await;
     assert_eq!((error.code(), node.seen().len()), (Some(ErrorCode::SessionExpired), 3));
+}
+
+#[tokio::test]
+async fn keep_tries_again_until_the_earliest_expiry() {
+    let rejection = Action::error(500, "internal");
+    let node =
+        FakeHttpNode::start([alive(3000, 1), rejection.clone(), rejection, Action::error(409, "session_expired")])
+            .await;
+    let session = session(&[&node]).await;
+    assert!(session.time_left() < Duration::from_millis(2971), "a node's clock may run 1 % faster");
+    assert_eq!(session.keep().await.code(), Some(ErrorCode::SessionExpired));
 }
 
 #[tokio::test]
