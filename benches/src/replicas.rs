@@ -88,7 +88,6 @@ impl Replicas {
         let transport = bind(
             &self.members,
             TransportConfig {
-                boots: ident.boots,
                 restored_from: ident.initial.restored_from,
                 write_quorum: ident.initial.write_quorum,
                 options: ident.initial.options.clone(),
@@ -178,8 +177,6 @@ fn transport_config(node: NodeId, members: &Membership, engine: EngineName) -> R
     Ok(TransportConfig {
         node,
         store,
-        boots: 1,
-        peer_starts: BTreeMap::new(),
         restored_from: None,
         write_quorum: Default::default(),
         options: Default::default(),

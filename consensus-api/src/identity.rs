@@ -96,8 +96,8 @@ pub struct StoreIdent {
     pub cluster: Option<ClusterId>,
     /// The cluster's initial members and settings. They are empty while `cluster` is `None`.
     pub initial: InitialCluster,
-    /// The number of times that the store was opened. It lets peers detect an old copy of the store. It does not
-    /// identify a process, because a blank, restored or copied store repeats it.
+    /// The number of times that the store was opened. It does not identify a process, because a blank, restored
+    /// or copied store repeats it.
     pub boots: u64,
 }
 
@@ -120,7 +120,7 @@ impl StoreIdent {
     }
 }
 
-/// One start of a store, as its peers remember it.
+/// One start of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreStart {
     /// The id of the store that started.
@@ -138,31 +138,11 @@ impl StoreStart {
         let parts = [self.store.0, self.boots.into(), self.incarnation.into()];
         XxHash3_64::oneshot(parts.map(u128::to_le_bytes).as_flattened())
     }
-
-    /// Returns whether the store has gone back in time between `earlier` and this start. Its data is then an old copy,
-    /// which lacks the promises made since. If the original and a copy reach the same boot count, the incarnation tells
-    /// them apart.
-    pub fn went_back_since(&self, earlier: &StoreStart) -> bool {
-        let is_other = self.boots == earlier.boots && self.incarnation != earlier.incarnation;
-        self.store == earlier.store && (self.boots < earlier.boots || is_other)
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_store_goes_back_if_a_number_of_its_starts_is_repeated() {
-        let start = |store, boots, incarnation| StoreStart { store: StoreId(store), boots, incarnation };
-        let earlier = start(1, 5, 77);
-        for next in [start(1, 5, 77), start(1, 6, 78), start(1, 9, 77), start(2, 1, 78)] {
-            assert!(!next.went_back_since(&earlier), "{next:?}");
-        }
-        for next in [start(1, 4, 78), start(1, 4, 77), start(1, 5, 78)] {
-            assert!(next.went_back_since(&earlier), "{next:?}");
-        }
-    }
 
     #[test]
     fn two_starts_of_one_copy_have_different_boot_ids() {

@@ -89,7 +89,7 @@ pub use hedged::{DuplicateFilter, PROCESSES_MAX};
 pub use identity::{InitialCluster, StoreIdent, StoreOwner, StoreStart};
 pub use ids::{Ballot, ClusterId, EngineName, Era, LogId, LogIndex, LogReadId, NodeId, RequestId, StoreId, WriteId};
 pub use limits::Limits;
-pub use log_store::{LogStore, RecoveredLog, Write};
+pub use log_store::{HistoryUpdate, LogStore, RecoveredLog, StoredHistory, Write};
 pub use member_change::{MemberChange, MemberError};
 pub use membership::{AppliedMembership, Epoch, MEMBERS_MAX, Member, Membership, VOID_REPLY};
 pub use options::{

@@ -77,6 +77,24 @@ impl RecoveredLog {
     }
 }
 
+/// A change of the evidence by which the nodes recognise an old copy of a store. Only the replica interprets the bytes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HistoryUpdate {
+    /// The new record of all known starts, or `None` to keep the stored record. It changes when a member starts.
+    pub runs: Option<Bytes>,
+    /// How far each member has come. It has about 12 bytes for each member, and changes with every write.
+    pub stamp: Bytes,
+}
+
+/// What a log store has kept of the [`HistoryUpdate`]s.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StoredHistory {
+    /// The last record of the starts.
+    pub runs: Option<Bytes>,
+    /// The last durable stamp, and any other intact stamps that the store still has, in any order.
+    pub stamps: Vec<Bytes>,
+}
+
 /// A durable log. One thread writes, while other threads may read concurrently.
 ///
 /// Every error stops the replica: after a failed fsync, the state of the disk is unknown.
@@ -101,6 +119,21 @@ pub trait LogStore: Send + Sync + 'static {
 
     /// Performs these writes in order, as one atomic write with one sync. They are durable when it returns.
     fn write(&self, writes: &[Write]) -> Result<(), StoreError>;
+
+    /// Returns the stored history, or `None` if this log keeps none, which is the default. A log that can be copied or
+    /// rolled back must implement this and [`write_with_history`](LogStore::write_with_history), or no peer recognises an
+    /// old copy of it.
+    fn history(&self) -> Result<Option<StoredHistory>, StoreError> {
+        Ok(None)
+    }
+
+    /// Works like [`write`](LogStore::write), and stores `history` in the same atomic write. An update with
+    /// [`runs`](HistoryUpdate::runs) is synced even if other writes are not. A stamp without writes and without runs should
+    /// cost no sync, and a power failure may lose it.
+    fn write_with_history(&self, writes: &[Write], history: &HistoryUpdate) -> Result<(), StoreError> {
+        let _ = history;
+        if writes.is_empty() { Ok(()) } else { self.write(writes) }
+    }
 
     /// Returns the entries in `range`, in order. Skips holes and stops before `bytes_max` is exceeded, but returns at
     /// least one entry unless the range holds none.

@@ -85,7 +85,6 @@ impl From<StartError> for ServiceError {
             StartError::StoreReplaced { node, known, found } => {
                 founding(HandshakeRejection::DiskReplaced { node, known, found }.to_string())
             }
-            StartError::Outdated(cause) => founding(cause.to_string()),
             StartError::OtherFounders { ours, theirs } => founding(format!(
                 "a peer belongs to cluster {theirs}, whose founders are not the nodes named here (they would be {ours}); \
                  give every node the same --peer list, --write-quorum and --engine-option, restore all of them from the \

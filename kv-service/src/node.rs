@@ -75,9 +75,7 @@ async fn run_on<S: NodeStore>(mut config: NodeConfig) -> Result<(), ServiceError
         None => find_cluster::<S>(&config, &ports, &certificates, &mut stop, &mut background).await?,
     };
     let Some(InCluster { store, transport, ready }) = found else { return Ok(()) };
-    if store.has_users() {
-        transport.mark_has_users();
-    }
+    transport.raise_users_version(store.users_version());
     let Some(is_repaired) = repair::replace_tables(&ready, &ports, &mut stop).await? else {
         transport.close().await;
         return Ok(());
@@ -98,7 +96,7 @@ async fn run_on<S: NodeStore>(mut config: NodeConfig) -> Result<(), ServiceError
     tokio::select! {
         () = ports.serve(service.clone(), stopping) => {}
         () = run_tasks(&config, &ports, &service) => {}
-        () = users::watch(&service, store.clone(), &transport) => {}
+        () = users::watch(&service, node.replica(), store.clone(), &transport) => {}
     }
     background.shutdown().await;
     node.replica().shutdown().await;

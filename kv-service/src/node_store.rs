@@ -43,13 +43,13 @@ pub(crate) trait NodeStore: SupervisedStore + Sized {
         None
     }
 
-    /// Returns whether the store records that the cluster has [users](crate::users).
-    fn has_users(&self) -> bool {
-        false
+    /// Returns the version of the [users](crate::users) that the store has recorded, or zero.
+    fn users_version(&self) -> u32 {
+        0
     }
 
-    /// Records that the cluster has users. A store in memory ignores the call.
-    fn mark_has_users(&self) -> Result<(), ServiceError> {
+    /// Records a version of the users durably. A store in memory ignores the call.
+    fn record_users_version(&self, _: u32) -> Result<(), ServiceError> {
         Ok(())
     }
 }

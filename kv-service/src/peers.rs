@@ -27,8 +27,8 @@ impl Peers for QuicPeers {
         self.transport.is_connected(node)
     }
 
-    fn has_users(&self) -> bool {
-        self.transport.has_users()
+    fn users_version(&self) -> u32 {
+        self.transport.users_version()
     }
 
     fn http_address_of(&self, node: NodeId) -> Option<String> {

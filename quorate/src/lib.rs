@@ -59,7 +59,7 @@ pub use consensus_api::{
     Ballot, LeaseTiming, Limits, LogIndex, LogTime, MemberChange, MemberError, NodeId, ReadMode, Rejection,
     ReplicaStatus, ReplicatedLog, RequestError, StoreError, Timing, WriteQuorum,
 };
-pub use replica::{Difference, Divergence, FatalError, SnapshotSettings};
+pub use replica::{Difference, Divergence, FatalError, OldCopy, SnapshotSettings};
 
 pub use engine::{MULTI_PAXOS, QUEPAXA, RAFT};
 pub use machine::{

@@ -14,7 +14,7 @@ pub(crate) const TABLES: &str = "tables";
 pub(crate) const LOG_MANIFEST_LENGTH: &str = "log.manifest";
 /// The note that records whether the store was closed; see [`last_run`](crate::last_run).
 pub(crate) const LAST_RUN: &str = "last-run";
-/// The note that records the latest starts of the peers' stores.
+/// The note in which format 18 has recorded the starts of the peers' stores. It is only read.
 pub(crate) const PEER_STARTS: &str = "peer-starts";
 /// The text file that says why the data differs from that of other nodes. While it exists, the store does not open.
 pub(crate) const DIVERGED: &str = "diverged";

@@ -71,7 +71,7 @@ pub enum StorageError {
     },
     /// The directory was marked by [`RocksStore::mark_outdated`](crate::RocksStore::mark_outdated).
     #[error(
-        "{path} is an old copy, because other nodes know a later start of it, or its cluster was recovered without it; {}",
+        "{path} is an old copy, because other nodes have seen a later state of it, or its cluster was recovered without it; {}",
         REPLACE_NODE
     )]
     OutdatedStore {

@@ -12,7 +12,7 @@
 //!
 //! The files are recognised by the lock file, which is never replaced. The device number is left out, because it may
 //! change with a restart. A snapshot of the whole file system keeps the inodes. Only the peers can recognise such a
-//! copy, by its [start number](consensus_api::StoreStart), and only if the original has started again since.
+//! copy, by its [history](consensus_api::LogStore::history).
 //!
 //! A clean stop also records the log's last batch. Without it, a write-ahead log that was cut short later would look
 //! like the torn tail that a crash leaves.
@@ -34,7 +34,7 @@ use crate::files;
 enum State {
     Running,
     Closed,
-    /// A peer knows a later start of this store.
+    /// A peer has seen a later state of this store.
     Outdated,
 }
 

@@ -3,13 +3,14 @@
 //! ```text
 //! DIR/lock           locked while a node runs
 //! DIR/log/           one RocksDB, with a write-ahead log: one sync per group of writes
-//!   default            batch mark · identity · base · hard state
+//!   default            batch mark · identity · base · hard state · the stores' histories
 //!   entries            index ──▶ record, or the locator of a record of at least 1 KiB
 //!   archive/           the files of the write-ahead log that contain such records
 //!   last-synced        note: a batch that is known to be synced
+//!   last-seen          note: what the node has seen of its peers since its last batch
 //! DIR/log.manifest   note: how many bytes of that database's MANIFEST were synced when it was opened
 //! DIR/last-run       note: whether the store was closed, and which files it had
-//! DIR/peer-starts    note: the latest starts of the peers' stores
+//! DIR/peer-starts    note: the peers that the node met while the directory had format 18
 //! DIR/reserve        empty, with allocated blocks: space for a start on a full disk
 //! DIR/tables/        another RocksDB, without a write-ahead log: the node replays its own log instead
 //!                    (tables-000001/ and so on once a snapshot was installed)
@@ -62,6 +63,7 @@ mod identity;
 mod inspect;
 mod integrity;
 mod last_run;
+mod last_seen;
 mod last_synced;
 mod log;
 mod manifest_repair;

@@ -22,8 +22,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{
-    Data, LogCounts, LogId, LogIndex, LogStore, RECORD_ENTRIES_MAX, Record, RecoveredLog, SharedEntry, StoreError,
-    StoreId, Write, records,
+    Data, HistoryUpdate, LogCounts, LogId, LogIndex, LogStore, RECORD_ENTRIES_MAX, Record, RecoveredLog, SharedEntry,
+    StoreError, StoreId, StoredHistory, Write, records,
 };
 use parking_lot::Mutex;
 use rocksdb::{ColumnFamily, DB, ReadOptions};
@@ -33,9 +33,11 @@ use crate::database::{Batch, Database, Durability, check_background};
 use crate::disk_failure::DiskFailure;
 use crate::error::StorageError;
 use crate::integrity::STEP_BYTES;
+use crate::last_seen;
 use crate::preflight;
 use crate::record::{
-    BASE_KEY, HARD_STATE_KEY, Locator, Stored, decode_record, decode_value, entry_key, key_after, key_index,
+    BASE_KEY, HARD_STATE_KEY, Locator, RUNS_KEY, STAMP_KEY, Stored, decode_record, decode_value, entry_key, key_after,
+    key_index,
 };
 use crate::slot_states::{self, SlotStates};
 
@@ -177,6 +179,35 @@ impl RocksLog {
         Ok((bytes > 0).then_some(bytes))
     }
 
+    /// Writes one atomic batch.
+    fn write_batch(&self, writes: &[Write], history: Option<&HistoryUpdate>) -> Result<(), StoreError> {
+        self.disk_failure.check()?;
+        let ranges = writes.iter().flat_map(|write| write.entries.ranges());
+        let bytes = ranges.map(|(entry, _)| entry.size_bytes() + RECORD_FLAT_BYTES).sum();
+        let commit = writes.iter().rev().find_map(|write| write.commit);
+        let runs = history.and_then(|history| history.runs.as_ref());
+        let durability = runs.map_or(Durability::AsOpened, |_| Durability::Synced);
+        let written = self.database.commit(bytes, commit, durability, |batch| {
+            let highest = self.put_entries(batch, writes)?;
+            self.highest.store(highest.0, Ordering::Release);
+            self.slot_states.write(batch, self.store, writes)?;
+            for (key, value) in [(RUNS_KEY, runs), (STAMP_KEY, history.map(|history| &history.stamp))] {
+                value.map_or(Ok(()), |value| batch.put(key, &(self.store, Data(value.clone()))))?;
+            }
+            match writes.iter().rev().find_map(|write| write.hard_state.clone()) {
+                Some(hard_state) => batch.put(HARD_STATE_KEY, &(self.store, Data(hard_state))),
+                None => Ok(()),
+            }
+        });
+        written.map_err(StoreError::fatal)?;
+        self.database.counter.add_entries(writes);
+        let delay = Duration::from_micros(self.delay_us.load(Ordering::Relaxed));
+        if !delay.is_zero() {
+            std::thread::sleep(delay);
+        }
+        Ok(())
+    }
+
     /// Adds the entry changes of `writes` to the batch. Returns the new upper bound on the indexes.
     fn put_entries(&self, batch: &mut Batch<'_>, writes: &[Write]) -> Result<LogIndex, StorageError> {
         let mut highest = self.highest();
@@ -273,26 +304,26 @@ impl LogStore for RocksLog {
         if writes.is_empty() {
             return Ok(());
         }
-        self.disk_failure.check()?;
-        let ranges = writes.iter().flat_map(|write| write.entries.ranges());
-        let bytes = ranges.map(|(entry, _)| entry.size_bytes() + RECORD_FLAT_BYTES).sum();
-        let commit = writes.iter().rev().find_map(|write| write.commit);
-        let written = self.database.commit(bytes, commit, Durability::AsOpened, |batch| {
-            let highest = self.put_entries(batch, writes)?;
-            self.highest.store(highest.0, Ordering::Release);
-            self.slot_states.write(batch, self.store, writes)?;
-            match writes.iter().rev().find_map(|write| write.hard_state.clone()) {
-                Some(hard_state) => batch.put(HARD_STATE_KEY, &(self.store, Data(hard_state))),
-                None => Ok(()),
-            }
-        });
-        written.map_err(StoreError::fatal)?;
-        self.database.counter.add_entries(writes);
-        let delay = Duration::from_micros(self.delay_us.load(Ordering::Relaxed));
-        if !delay.is_zero() {
-            std::thread::sleep(delay);
+        self.write_batch(writes, None)
+    }
+
+    fn history(&self) -> Result<Option<StoredHistory>, StoreError> {
+        let read = |key| {
+            let decode = |bytes: &[u8]| decode_value::<Data>(self.store, "the history of the stores", bytes);
+            preflight::get(&self.database.db, key, decode).map(|found| found.map(|data| data.0))
+        };
+        let stamps = [read(STAMP_KEY), last_seen::read(self.database.db.path())];
+        let stamps = stamps.into_iter().filter_map(Result::transpose).collect::<Result<_, _>>();
+        let (runs, stamps) = (read(RUNS_KEY).map_err(StoreError::fatal)?, stamps.map_err(StoreError::fatal)?);
+        Ok(Some(StoredHistory { runs, stamps }))
+    }
+
+    fn write_with_history(&self, writes: &[Write], history: &HistoryUpdate) -> Result<(), StoreError> {
+        if writes.is_empty() && history.runs.is_none() {
+            last_seen::write(self.database.db.path(), &history.stamp);
+            return Ok(());
         }
-        Ok(())
+        self.write_batch(writes, Some(history))
     }
 
     fn read(&self, range: RangeInclusive<LogIndex>, bytes_max: usize) -> Result<Vec<SharedEntry>, StoreError> {

@@ -12,7 +12,7 @@ use crate::database::Durability;
 use crate::error::StorageError;
 use crate::files;
 use crate::identity::{self, is_between_clusters};
-use crate::record::{BASE_KEY, HARD_STATE_KEY, IDENT_KEY};
+use crate::record::{BASE_KEY, HARD_STATE_KEY, IDENT_KEY, RUNS_KEY, STAMP_KEY};
 use crate::snapshots;
 use crate::store::RocksStore;
 
@@ -29,7 +29,7 @@ impl RocksStore {
         })
     }
 
-    /// Removes the old cluster's snapshots, peers, entries, slot states and hard state, and makes `node` the store's
+    /// Removes the old cluster's snapshots, peers, histories, entries, slot states and hard state, and makes `node` the store's
     /// owner. The tables must be durable up to `applied`, where the new log begins.
     ///
     /// # Errors
@@ -45,7 +45,7 @@ impl RocksStore {
         stored.cancel_receive();
         snapshots::list(stored.retained.directory()?)?.iter().try_for_each(|path| files::remove(path))?;
         files::sync_directory(stored.retained.directory()?)?;
-        self.save_peer_starts(&Default::default())?;
+        files::remove(&self.path.join(crate::directory::PEER_STARTS))?;
         if self.log().database().last_run.is_none() {
             files::remove(&self.path.join(crate::directory::LAST_RUN))?;
         }
@@ -55,9 +55,10 @@ impl RocksStore {
         log.database().commit(0, Some(applied), Durability::Synced, |batch| {
             log.slot_states.clear(batch);
             batch.delete_entries(LogIndex::ZERO, log.highest());
-            batch.delete(HARD_STATE_KEY);
+            [HARD_STATE_KEY, RUNS_KEY, STAMP_KEY].into_iter().for_each(|key| batch.delete(key));
             batch.put(BASE_KEY, &(ident.store, base))?;
-            batch.put(IDENT_KEY, &identity::to_stored(&ident, self.has_users())?)
+            // The tables may never reach the old cluster's version of the users.
+            batch.put(IDENT_KEY, &identity::to_stored(&ident, self.users_version().min(1))?)
         })
     }
 }

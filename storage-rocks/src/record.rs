@@ -5,6 +5,8 @@
 //!              "stamp"                  see identity
 //!              "base"                   (store, LogId)
 //!              "hard"                   (store, bytes)
+//!              "runs"                   (store, bytes)             the stores' histories
+//!              "seen"                   (store, bytes)             their latest stamp
 //!              "slot" index             (store, index, bytes)      a slot state
 //!   entries    last index               (store, Record)            numbers are big endian: keys sort by index
 //!                                       or 0xff, (store, Locator)  for a record of at least 1 KiB
@@ -28,6 +30,9 @@ pub(crate) const BATCH_KEY: &[u8] = b"batch";
 pub(crate) const IDENT_KEY: &[u8] = b"stamp";
 pub(crate) const BASE_KEY: &[u8] = b"base";
 pub(crate) const HARD_STATE_KEY: &[u8] = b"hard";
+/// The keys of the two parts of a [`HistoryUpdate`](consensus_api::HistoryUpdate).
+pub(crate) const RUNS_KEY: &[u8] = b"runs";
+pub(crate) const STAMP_KEY: &[u8] = b"seen";
 const SLOT_STATE_PREFIX: &[u8] = b"slot";
 /// A record of at least this size is stored only in the write-ahead log. A run of no-ops is always smaller.
 pub(crate) const LOCATED_BYTES_MIN: usize = 1 << 10;

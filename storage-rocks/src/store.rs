@@ -41,8 +41,8 @@ pub struct StoreOptions<'a> {
     pub memory_bytes: usize,
 }
 
-/// The identity and whether the cluster has users, which share a record.
-type StoredIdent = (StoreIdent, bool);
+/// The identity and the version of the users, which share a record.
+type StoredIdent = (StoreIdent, u32);
 
 /// What an open accepts, although it would usually be an error.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -131,16 +131,17 @@ impl RocksStore {
         if ident.is_none() && !tables.is_blank()? {
             return Err(StorageError::TablesWithoutLog { path: path.to_owned() });
         }
-        let (mut ident, has_users) = match ident {
+        let (mut ident, users_version) = match ident {
             Some(ident) => ident,
-            None => (StoreIdent::new(identity::random_store_id()?, owner), false),
+            None => (StoreIdent::new(identity::random_store_id()?, owner), 0),
         };
         let mut database = Database::open(&log_path, (options.sync, options.memory_bytes), last_batch)?;
         directory::sync_names(path)?;
         manifest_repair::record_length(&log_path, &length_record)?;
         database.enable_compactions()?;
         ident.boots += 1;
-        write_ident(&database, &ident, has_users)?;
+        // This also raises the format of an older directory, so it precedes every other write.
+        write_ident(&database, &ident, users_version)?;
         // A copy keeps the note of its original until it has left the cluster.
         database.last_run = (!is_copy).then(|| LastRun::begin(path, &lock)).transpose()?;
         let log = Arc::new(RocksLog::open(database, ident.store)?);
@@ -168,14 +169,14 @@ impl RocksStore {
         };
         Ok(RocksStore {
             snapshots: Arc::new(snapshots),
-            ident: Mutex::new((ident, has_users)),
+            ident: Mutex::new((ident, users_version)),
             path: path.to_owned(),
             reserve,
             _lock: lock,
         })
     }
 
-    /// Records durably that a peer knows a later start of this store. The directory is then an old copy, and cannot be
+    /// Records durably that a peer has seen a later state of this store. The directory is then an old copy, and cannot be
     /// opened again.
     ///
     /// # Errors
@@ -195,21 +196,13 @@ impl RocksStore {
         files::sync_directory(&self.path).and(written)
     }
 
-    /// Returns the starts of the peers' stores that [`save_peer_starts`](RocksStore::save_peer_starts) recorded. The
-    /// map is empty if the record is missing or damaged.
+    /// Returns the peers that this node met while its directory had format 18. Later peers are in the log's history.
     ///
     /// # Errors
-    /// Fails if the file exists but cannot be read.
-    pub fn peer_starts(&self) -> Result<BTreeMap<NodeId, StoreStart>, StorageError> {
-        Ok(files::read_note(&self.path.join(directory::PEER_STARTS))?.unwrap_or_default())
-    }
-
-    /// Records the latest starts of the peers' stores durably.
-    ///
-    /// # Errors
-    /// Fails if the record cannot be written.
-    pub fn save_peer_starts(&self, starts: &BTreeMap<NodeId, StoreStart>) -> Result<(), StorageError> {
-        files::write_note(&self.path.join(directory::PEER_STARTS), starts)
+    /// Fails if their note exists but cannot be read.
+    pub fn early_peers(&self) -> Result<Vec<NodeId>, StorageError> {
+        let starts: Option<BTreeMap<NodeId, StoreStart>> = files::read_note(&self.path.join(directory::PEER_STARTS))?;
+        Ok(starts.unwrap_or_default().into_keys().collect())
     }
 
     /// Returns the data directory.
@@ -217,20 +210,21 @@ impl RocksStore {
         &self.path
     }
 
-    /// Returns whether the store was [marked](RocksStore::mark_has_users).
-    pub fn has_users(&self) -> bool {
+    /// Returns the highest version of the users that was [recorded](RocksStore::record_users_version), or zero.
+    pub fn users_version(&self) -> u32 {
         self.ident.lock().1
     }
 
-    /// Durably records that the cluster has users, even if the tables lack them. This cannot be undone.
+    /// Durably records that the cluster's users have reached this version, even if the tables lack it. A lower version
+    /// than before has no effect.
     ///
     /// # Errors
     /// Fails if the identity cannot be written.
-    pub fn mark_has_users(&self) -> Result<(), StorageError> {
-        let (ident, has_users) = &mut *self.ident.lock();
-        if !*has_users {
-            write_ident(self.log().database(), ident, true)?;
-            *has_users = true;
+    pub fn record_users_version(&self, version: u32) -> Result<(), StorageError> {
+        let (ident, recorded) = &mut *self.ident.lock();
+        if version > *recorded {
+            write_ident(self.log().database(), ident, version)?;
+            *recorded = version;
         }
         Ok(())
     }
@@ -247,10 +241,10 @@ impl RocksStore {
         &self,
         change: impl FnOnce(&StoreIdent) -> Result<StoreIdent, StorageError>,
     ) -> Result<(), StorageError> {
-        let (ident, has_users) = &mut *self.ident.lock();
+        let (ident, users_version) = &mut *self.ident.lock();
         let next = change(ident)?;
         if next != *ident {
-            write_ident(self.log().database(), &next, *has_users)?;
+            write_ident(self.log().database(), &next, *users_version)?;
             *ident = next;
         }
         Ok(())
@@ -319,7 +313,7 @@ fn check_log(path: &Path, log: &ReadOnlyLog, owner: StoreOwner) -> Result<(Optio
     Ok((ident, last_batch))
 }
 
-fn write_ident(database: &Database, ident: &StoreIdent, has_users: bool) -> Result<(), StorageError> {
-    let stored = identity::to_stored(ident, has_users)?;
+fn write_ident(database: &Database, ident: &StoreIdent, users_version: u32) -> Result<(), StorageError> {
+    let stored = identity::to_stored(ident, users_version)?;
     database.commit(stored.1.0.len(), None, Durability::Synced, |batch| batch.put(IDENT_KEY, &stored))
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::{AgreedOptions, ClusterId, EngineName, Lane, NodeId, SnapshotId, StoreId, StoreStart, WriteQuorum};
+use consensus_api::{AgreedOptions, ClusterId, EngineName, Lane, NodeId, SnapshotId, StoreId, WriteQuorum};
 
 use crate::tls::NodeTls;
 
@@ -14,12 +14,6 @@ pub struct TransportConfig {
     pub node: NodeId,
     /// This node's store. The membership lists it with the node.
     pub store: StoreId,
-    /// The store's boot count, including this start: [`StoreIdent::boots`](consensus_api::StoreIdent::boots). Peers
-    /// reject a store whose count does not grow.
-    pub boots: u64,
-    /// The latest starts of the peers' stores, as [`QuicTransport::peer_starts`](crate::QuicTransport::peer_starts)
-    /// returned them before a restart.
-    pub peer_starts: BTreeMap<NodeId, StoreStart>,
     /// The snapshot that the data directory was restored from, if any. Founders of a cluster must agree on it.
     pub restored_from: Option<SnapshotId>,
     /// The write quorum that this node wants for a new cluster. Founders must agree on it.

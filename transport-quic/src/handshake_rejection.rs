@@ -3,7 +3,7 @@
 //! A rejection is sent as the connection's close reason, so that both nodes can report it. It contains numbers and
 //! validated names, but no free text, with which the sender could forge lines in the receiver's log.
 
-use consensus_api::{AgreedOptions, ClusterId, EngineName, NodeId, REPLACE_NODE, SnapshotId, StoreId, WriteQuorum};
+use consensus_api::{AgreedOptions, ClusterId, EngineName, NodeId, SnapshotId, StoreId, WriteQuorum};
 use serde::{Deserialize, Serialize};
 
 use crate::cert_name::CertificateName;
@@ -100,22 +100,6 @@ pub enum HandshakeRejection {
         known: StoreId,
         /// The store in the hello.
         found: StoreId,
-    },
-    /// The node's data directory is an old copy, or was restored from a backup.
-    #[error(
-        "the store of node {node} went back in time: it reports start {found}, but start {known} was seen before, so it \
-         lacks recent promises; {}",
-        REPLACE_NODE
-    )]
-    StoreWentBack {
-        /// The rejected node.
-        node: NodeId,
-        /// The store in the hello.
-        store: StoreId,
-        /// The latest boot count that the rejecting node has seen.
-        known: u64,
-        /// The boot count in the hello.
-        found: u64,
     },
     /// A hello or a rejection could not be encoded, decoded or validated.
     #[error("a message of the handshake is invalid; run the same build on every node")]

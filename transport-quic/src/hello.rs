@@ -1,6 +1,6 @@
 //! The hello, in which a node describes itself to a peer during the [handshake](crate::handshake).
 
-use consensus_api::{AgreedOptions, ClusterId, EngineName, NodeId, SnapshotId, StoreId, StoreStart, WriteQuorum};
+use consensus_api::{AgreedOptions, ClusterId, EngineName, NodeId, SnapshotId, StoreId, WriteQuorum};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster_version::ClusterVersions;
@@ -14,8 +14,6 @@ pub(crate) struct Hello {
     pub(crate) engine: EngineName,
     pub(crate) node: NodeId,
     pub(crate) store: StoreId,
-    /// The store's boot count, including this start.
-    pub(crate) boots: u64,
     /// A random number that changes with each start of the process. A new number shows that the peer has restarted, and
     /// that the connections to its earlier incarnation are dead.
     pub(crate) incarnation: u64,
@@ -35,15 +33,11 @@ pub(crate) struct Hello {
     /// addresses and stores.
     pub(crate) members_version: u64,
     pub(crate) versions: ClusterVersions,
-    /// Whether the service has users, as far as the node knows.
-    pub(crate) has_users: bool,
+    /// The highest version of the service's users that the node has heard of, or zero.
+    pub(crate) users_version: u32,
 }
 
 impl Hello {
-    pub(crate) fn start(&self) -> StoreStart {
-        StoreStart { store: self.store, boots: self.boots, incarnation: self.incarnation }
-    }
-
     /// Returns whether the hello's addresses are safe to log.
     pub(crate) fn is_printable(&self) -> bool {
         let texts = [Some(&self.address), self.service_address.as_ref()];

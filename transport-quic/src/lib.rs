@@ -8,8 +8,6 @@
 //! let transport = QuicTransport::bind(TransportConfig {
 //!     node: NodeId(1),
 //!     store: StoreId(11),
-//!     boots: 1,
-//!     peer_starts: [].into(),
 //!     restored_from: None,
 //!     write_quorum: Default::default(),
 //!     options: Default::default(),

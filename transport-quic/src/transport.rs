@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use consensus_api::{ClusterId, Incoming, Lane, Membership, NodeId, StoreStart, Transport};
+use consensus_api::{ClusterId, Incoming, Lane, Membership, NodeId, Transport};
 use futures_util::future::BoxFuture;
 use parking_lot::RwLock;
 use rustls::crypto::SecureRandom;
@@ -28,7 +28,6 @@ use crate::link::CLOSE_DONE;
 use crate::peers::address_probe;
 use crate::peers::context::{Context, Founder, SharedContext};
 use crate::peers::policy::PeerPolicy;
-use crate::peers::starts::PeerStarts;
 use crate::peers::table::PeerTable;
 use crate::rejections::{Rejection, RejectionCause, Rejections};
 use crate::runtime::Socket;
@@ -81,7 +80,6 @@ impl QuicTransport {
         let TransportConfig {
             node,
             store,
-            boots,
             engine,
             cluster,
             restored_from,
@@ -108,8 +106,8 @@ impl QuicTransport {
         let (incarnation, members_version) = (random_incarnation()?, 0);
         #[rustfmt::skip]
         let hello = Hello {
-            engine, node, store, boots, incarnation, address, service_address, restored_from, write_quorum, options,
-            cluster, members_version, versions: ClusterVersions::OF_THIS_BUILD, has_users: false,
+            engine, node, store, incarnation, address, service_address, restored_from, write_quorum, options,
+            cluster, members_version, versions: ClusterVersions::OF_THIS_BUILD, users_version: 0,
         };
         let context = Arc::new(Context {
             endpoint,
@@ -120,7 +118,6 @@ impl QuicTransport {
             limits,
             timing,
             peers: RwLock::new(PeerTable::new(PeerPolicy::new(hello, config.bootstrap_addresses))),
-            peer_starts: PeerStarts::new(config.peer_starts),
             counters: Arc::new(Counters::default()),
             rejections: Rejections::new(),
             founders: watch::Sender::new(BTreeMap::new()),
@@ -230,25 +227,20 @@ impl QuicTransport {
         !is_connected && self.rejections().borrow().values().any(is_removal)
     }
 
-    /// Tells every peer that connects from now on that the service has users. This cannot be undone.
-    pub fn mark_has_users(&self) {
-        self.context.peers.write().mark_has_users();
+    /// Tells every peer that connects from now on that the service's users have reached this version. A lower version
+    /// than before has no effect.
+    pub fn raise_users_version(&self, version: u32) {
+        self.context.peers.write().policy.raise_users_version(version);
     }
 
-    /// Returns whether this node or one of its peers was [marked](Self::mark_has_users).
-    pub fn has_users(&self) -> bool {
-        self.context.peers.read().policy.hello().has_users
+    /// Returns the highest [version of the users](Self::raise_users_version) of this node and of its peers' handshakes.
+    pub fn users_version(&self) -> u32 {
+        self.context.peers.read().policy.hello().users_version
     }
 
     /// Watches the current rejections between this node and its peers.
     pub fn rejections(&self) -> watch::Receiver<BTreeMap<NodeId, Rejection>> {
         self.context.rejections.watch()
-    }
-
-    /// Watches the latest start of each peer's store. Save the map when it changes, and pass it to the next
-    /// [`bind`](QuicTransport::bind).
-    pub fn peer_starts(&self) -> watch::Receiver<BTreeMap<NodeId, StoreStart>> {
-        self.context.peer_starts.watch()
     }
 
     /// Returns the traffic counters since the transport was bound.

@@ -3,7 +3,10 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::{LogCounter, LogCounts, LogId, LogIndex, LogStore, RecoveredLog, SharedEntry, StoreError, Write};
+use consensus_api::{
+    HistoryUpdate, LogCounter, LogCounts, LogId, LogIndex, LogStore, RecoveredLog, SharedEntry, StoreError,
+    StoredHistory, Write,
+};
 use parking_lot::RwLock;
 
 /// A [`LogStore`] in memory. It never fails. A clone shares the same log.
@@ -20,6 +23,7 @@ struct State {
     commit: LogIndex,
     entries: BTreeMap<LogIndex, SharedEntry>,
     slot_states: BTreeMap<LogIndex, Bytes>,
+    history: StoredHistory,
 }
 
 impl MemoryLog {
@@ -86,6 +90,21 @@ impl LogStore for MemoryLog {
         writes.iter().for_each(|write| state.write(write));
         self.counter.add_batch(false);
         self.counter.add_entries(writes);
+        Ok(())
+    }
+
+    fn history(&self) -> Result<Option<StoredHistory>, StoreError> {
+        Ok(Some(self.state.read().history.clone()))
+    }
+
+    fn write_with_history(&self, writes: &[Write], history: &HistoryUpdate) -> Result<(), StoreError> {
+        if !writes.is_empty() {
+            self.write(writes)?;
+        }
+        let StoredHistory { runs, stamps } = &mut self.state.write().history;
+        *runs = history.runs.clone().or(runs.take());
+        stamps.clear();
+        stamps.push(history.stamp.clone());
         Ok(())
     }
 

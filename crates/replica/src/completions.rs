@@ -15,6 +15,8 @@ pub(crate) type SnapshotReply = oneshot::Sender<Result<LogIndex, PartError>>;
 pub(crate) enum Completion {
     /// Every write up to this one is durable.
     Persisted(WriteId),
+    /// An update of the histories with runs is durable.
+    RunsStored,
     /// Everything up to here is applied.
     Applied(AppliedHash),
     EntriesRead(LogReadId, Vec<SharedEntry>),

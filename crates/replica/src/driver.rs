@@ -13,6 +13,7 @@
 //! at once.
 
 mod peers;
+mod rollback;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,12 +23,13 @@ use std::time::Duration;
 use consensus_api::{
     AppliedMembership, ClockState, Diagnostics, Engine, EngineName, EngineSet, EngineStatus, Input, LogId, LogIndex,
     LogRead, Membership, MonoTime, NodeId, Outgoing, ReadMode, Record, Rejected, Rejection, RequestId, Role,
-    RoleChange, SendSnapshot, SharedEntry, Transport, Write, WriteId, codec,
+    RoleChange, SendSnapshot, SharedEntry, Transport, Write, WriteId,
 };
 use parking_lot::Mutex;
 use runtime::worker;
 use tokio::sync::{Notify, mpsc, watch};
 
+pub(crate) use self::rollback::Held;
 use crate::Divergence;
 use crate::admission::AdmissionControl;
 use crate::applier::{self, Applier, ApplierJob};
@@ -38,6 +40,7 @@ use crate::core::{ActionHandler, Core};
 use crate::counters::Counters;
 use crate::early_reply::{EarlyReplyMessage, WantedReplies};
 use crate::error::FatalError;
+use crate::milestones::Milestones;
 use crate::pending::{Pending, Response};
 use crate::quorum_silence::QuorumSilence;
 use crate::receiver::PeerMessage;
@@ -58,6 +61,7 @@ pub(crate) enum Request {
     TransferLeadership { id: RequestId, to: Option<NodeId> },
     SwitchEngine { id: RequestId, to: EngineName },
     Campaign,
+    AnnounceMilestone,
     Snapshot(SnapshotReply),
     Stop,
 }
@@ -91,6 +95,9 @@ pub(crate) struct Driver<E: Engine> {
     pub(crate) snapshots: SnapshotHandle,
     pub(crate) consistency: ConsistencyCheck,
     pub(crate) rollbacks: RollbackCheck,
+    pub(crate) held: Held<E::Message>,
+    /// When the engine was last stepped.
+    pub(crate) stepped_at: MonoTime,
     /// When the hashes and the summary of the log were last sent.
     pub(crate) hashes_sent_at: MonoTime,
     pub(crate) diagnostics_due: MonoTime,
@@ -160,6 +167,7 @@ pub(crate) struct SharedStatus {
     pub(crate) wanted_replies: Arc<WantedReplies>,
     pub(crate) admission: Arc<AdmissionControl>,
     pub(crate) diagnostics: Arc<Mutex<Arc<Diagnostics>>>,
+    pub(crate) milestones: Arc<Milestones>,
     pub(crate) versions: Arc<Versions>,
     pub(crate) formats: Arc<Versions>,
 }
@@ -183,6 +191,7 @@ impl SharedStatus {
             leader_lost_at: Arc::default(),
             formats: Arc::default(),
             diagnostics: Arc::default(),
+            milestones: Arc::default(),
             applied_membership,
             counters,
             watchdog,
@@ -209,10 +218,12 @@ impl<E: Engine> Driver<E> {
     /// Runs until a shutdown (`Ok`) or a fatal error (its reason).
     pub(crate) async fn run(mut self) -> Result<(), FatalError> {
         let mut timer = Timer::new();
+        self.poll_rollback_check(clock::now())?;
         loop {
             let since = clock::now();
             self.shared.watchdog.engine.set(Some(since));
-            let wait = self.core.engine().deadline().min(self.silence.deadline()).since(since).min(WAIT_MAX);
+            let deadline = self.core.engine().deadline().min(self.silence.deadline()).min(self.rollbacks.deadline());
+            let wait = deadline.since(since).min(WAIT_MAX);
             let mut batch: Vec<Input<E::Message>> = Vec::new();
             let mut stop = false;
             let iteration = tokio::select! {
@@ -240,7 +251,7 @@ impl<E: Engine> Driver<E> {
             self.shared.counters.pending_messages.store(self.inbox.len() as u64, Ordering::Relaxed);
             stop |= self.drain_inputs(&mut batch)?;
             if stop {
-                return Ok(());
+                return self.store_last_stamp();
             }
             // Read the clock after the whole batch has arrived, so that the engine notices a pause of the process
             // before it responds to anything.
@@ -264,6 +275,9 @@ impl<E: Engine> Driver<E> {
 
     /// Steps the engine through the inputs, and dispatches the effects.
     async fn step(&mut self, now: MonoTime, batch: Vec<Input<E::Message>>) -> Result<(), FatalError> {
+        self.stepped_at = now;
+        // Evidence goes to the disk before a client learns of the result that rests on it.
+        self.poll_rollback_check(now)?;
         let abandoned = self.pending.take_abandoned(now);
         if !abandoned.is_empty() {
             self.core.step(now, Input::Abandon { ids: abandoned.clone(), fence: self.pending.next_id() });
@@ -274,8 +288,14 @@ impl<E: Engine> Driver<E> {
                 Input::Persisted { write } => {
                     let (bytes, duration) = self.unsynced.persisted(*write, now);
                     self.shared.admission.on_write(bytes, duration);
+                    self.rollbacks.on_persisted(*write);
                 }
                 Input::Message { from, .. } => self.silence.on_message(*from),
+                // A sole voter needs no peer to serve, but its learners may know that it is an old copy.
+                Input::Propose { id, .. } | Input::Read { id, .. } if self.rollbacks.is_waiting() => {
+                    self.pending.respond([(*id, Response::Rejected(Rejection::NoLeader))]);
+                    continue;
+                }
                 Input::Propose { id, .. } if self.unsynced.bytes > UNSYNCED_BYTES_MAX => {
                     self.pending.respond([(*id, Response::Rejected(Rejection::Busy))]);
                     continue;
@@ -372,6 +392,7 @@ impl<E: Engine> Driver<E> {
             let Ok(message) = self.inbox.try_recv() else { break };
             batch.extend(self.on_peer_message(message)?);
         }
+        self.release_held(batch)?;
         for _ in 0..INPUTS_PER_BATCH_MAX {
             match self.requests.try_recv() {
                 Ok(Request::Stop) => return Ok(true),
@@ -386,6 +407,7 @@ impl<E: Engine> Driver<E> {
     fn on_completion(&mut self, completion: Completion) -> Result<Option<Input<E::Message>>, FatalError> {
         match completion {
             Completion::Persisted(write) => return Ok(Some(Input::Persisted { write })),
+            Completion::RunsStored => self.on_runs_stored(),
             Completion::Applied(applied) => {
                 let through = applied.index;
                 self.consistency.hashes.add(applied);
@@ -459,6 +481,10 @@ impl<E: Engine> Driver<E> {
             Request::TransferLeadership { id, to } => Input::TransferLeadership { id, to },
             Request::SwitchEngine { id, to } => Input::SwitchEngine { id, to },
             Request::Campaign => Input::Campaign,
+            Request::AnnounceMilestone => {
+                self.send_milestone();
+                return None;
+            }
             Request::Snapshot(reply) => {
                 self.snapshots.take(Some(reply));
                 return None;
@@ -500,22 +526,17 @@ impl<E: Engine> ActionHandler<E::Message> for Driver<E> {
         tracing::info!(members = ?connected_peers.members.keys().map(|node| node.0).collect::<Vec<_>>(), "peers changed");
         self.transport.set_membership(connected_peers);
         self.snapshots.change_peers(connected_peers);
+        self.forget_former_peers(connected_peers);
         Ok(())
     }
 
     fn write(&mut self, write: Write) -> Result<(), FatalError> {
         self.unsynced.written(&write);
-        self.change_log(LogChange::Write(write))
+        self.write_stamped(write)
     }
 
     fn send(&mut self, messages: Vec<Outgoing<E::Message>>) -> Result<(), FatalError> {
-        // Followers that keep up get the same message, which is encoded once. Shared entries compare by address.
-        for same in messages.chunk_by(|one, next| one.message == next.message) {
-            match codec::encode(&same[0].message) {
-                Ok(payload) => same.iter().for_each(|copy| self.transport.send(copy.to, copy.lane, payload.clone())),
-                Err(error) => tracing::error!(to = same[0].to.0, %error, "message not encoded"),
-            }
-        }
+        self.send_stamped(messages);
         Ok(())
     }
 

@@ -97,6 +97,9 @@ pub enum FatalError {
     /// This node's entries or state differ from those of other members. Its store must not serve again.
     #[error(transparent)]
     Diverged(#[from] Divergence),
+    /// This node's store is an old copy, and must not serve again.
+    #[error(transparent)]
+    OldCopy(#[from] OldCopy),
     /// The engine's task panicked.
     #[error("an invariant of the engine is broken: {message}")]
     EnginePanicked {
@@ -109,6 +112,19 @@ pub enum FatalError {
         /// The name of the thread or task.
         worker: &'static str,
     },
+}
+
+/// A peer has seen a start or a synced write of this node's store that the store lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "this node's store went back in time: node {witness} has seen a later state of it, so the data directory is an old \
+     copy, or this node's volume was rolled back or has lost synced writes; start the current directory if it still \
+     exists; otherwise keep this directory until the other nodes serve, and {REPLACE_NODE}"
+)]
+#[non_exhaustive]
+pub struct OldCopy {
+    /// The peer that has the evidence.
+    pub witness: NodeId,
 }
 
 /// What differs between two replicas.

@@ -48,11 +48,6 @@ impl StoredIndexes {
         self.base
     }
 
-    /// Returns the last index that the log holds or has trimmed.
-    pub(crate) fn last(&self) -> LogIndex {
-        self.ballots.last().unwrap_or_default().max(self.base)
-    }
-
     /// Returns the ranges of entries after the base, in order.
     pub(crate) fn ranges(&self) -> impl DoubleEndedIterator<Item = BallotRange> + '_ {
         self.ballots.iter_from(self.base.next())

@@ -43,7 +43,7 @@
 //!
 //! A storage error, a broken invariant or a thread that exits stops the whole replica. The replica then fails all
 //! waiting requests with the reason, and rejects new requests. It stops in the same way if its entries or its state
-//! differ from those of most members (`consistency_check`).
+//! differ from those of most members (`consistency_check`), or if its store is an old copy (`rollback_check`).
 
 #![warn(missing_docs)]
 #![warn(clippy::disallowed_methods, clippy::disallowed_macros)]
@@ -64,10 +64,12 @@ mod error;
 mod factory;
 mod handle;
 mod histogram;
+mod history;
 mod holes;
 mod log_summary;
 mod members;
 mod message;
+mod milestones;
 mod parts;
 mod pending;
 mod quorum_silence;
@@ -104,9 +106,10 @@ use crate::applier::{Applier, ApplierJob};
 use crate::completions::Completions;
 use crate::consistency_check::ConsistencyCheck;
 use crate::digest_worker::{DIGEST_REQUESTS_MAX, DigestReply, DigestWorker};
-use crate::driver::{Driver, SharedStatus};
+use crate::driver::{Driver, Held, SharedStatus};
 use crate::error::fatal;
 use crate::handle::ATTEMPT_TIMEOUT_MARGIN;
+use crate::history::Histories;
 use crate::pending::Pending;
 use crate::quorum_silence::QuorumSilence;
 use crate::receiver::PeerMessage;
@@ -119,10 +122,11 @@ use crate::watchdog::Watchdog;
 use crate::writer::{LogChange, QuickLog};
 
 pub use counters::ReplicaCounts;
-pub use error::{Difference, Divergence, FatalError, PartError, ReplicaError, catch_panic};
+pub use error::{Difference, Divergence, FatalError, OldCopy, PartError, ReplicaError, catch_panic};
 pub use factory::EngineFactory;
 pub use handle::Replica;
 pub use histogram::Histogram;
+pub use history::known_nodes;
 pub use holes::Holes;
 pub use log_summary::{LogSummary, ReportedLog, SummaryRange};
 pub use members::{ChangeError, StableMembers};
@@ -172,6 +176,9 @@ pub fn start<E: Engine>(config: ReplicaConfig, parts: Parts) -> Result<Replica, 
     let settings = settings.staggered(node);
     let attempt_timeout = ATTEMPT_TIMEOUT_MARGIN + engine.timing.election_timeout;
     let silence = QuorumSilence::new(engine.timing.clone());
+    let histories = Histories::load(&*parts.log).map_err(ReplicaError::Log)?;
+    let rollbacks = RollbackCheck::new(&engine, histories, parts.log.is_synced(), runtime::random());
+    let held = Held::new(engine.timing.election_timeout);
     let snapshot_error = |error: StoreError| ReplicaError::Snapshots(error.into());
     let installed = parts.snapshots.installed().map_err(snapshot_error)?;
     let kept = parts.snapshots.list().map_err(snapshot_error)?;
@@ -199,7 +206,6 @@ pub fn start<E: Engine>(config: ReplicaConfig, parts: Parts) -> Result<Replica, 
         formats: Arc::new(Versions::new(format)),
         ..SharedStatus::of(&core, newest)
     };
-    let rollbacks = RollbackCheck::new(boot, parts.log.is_synced().then(|| stored.last()));
     *shared.counters.stored.lock() = stored;
     shared.applied_membership.lock().clone_from(&applied.membership);
     let (completion_sender, completions) = mpsc::unbounded_channel();
@@ -236,6 +242,8 @@ pub fn start<E: Engine>(config: ReplicaConfig, parts: Parts) -> Result<Replica, 
         snapshots,
         consistency: ConsistencyCheck::new(node, version, (&applied).into()),
         rollbacks,
+        held,
+        stepped_at: clock::now(),
         hashes_sent_at: MonoTime::default(),
         diagnostics_due: Default::default(),
         wall_clock: Default::default(),

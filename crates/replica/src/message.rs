@@ -4,8 +4,8 @@ use consensus_api::LogIndex;
 use serde::{Deserialize, Serialize};
 
 use crate::consistency_check::HashReport;
+use crate::history::Stamp;
 use crate::log_summary::LogSummary;
-use crate::rollback_check::RollbackMessage;
 use crate::transfer::{CatchUpPosition, TransferMessage};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -13,13 +13,13 @@ pub(crate) enum ReplicaMessage {
     /// Part of the transfer of a snapshot.
     Transfer(TransferMessage),
     /// The sender's recent hashes; see [`crate::consistency_check`].
-    AppliedHashes(HashReport),
+    AppliedHashes(Stamp, HashReport),
     /// The sender's tables are damaged, and it needs a snapshot that covers this index; see [`crate::repair`].
     SnapshotWanted { at_least: LogIndex },
     /// The ballots of the sender's newest entries; see [`crate::log_summary`].
     LogSummary(LogSummary),
     /// Where the sender continues in the log, so that the receiver keeps the entries from there.
     Position(CatchUpPosition),
-    /// Part of the [check for rollbacks](crate::rollback_check).
-    Rollback(RollbackMessage),
+    /// The sender's [milestone](crate::milestones).
+    Milestone(u32),
 }

@@ -1,5 +1,5 @@
-//! Receives messages from the transport and decodes them outside the engine's task. Snapshot transfer messages go to
-//! the transfers thread, and all other messages go to the engine's task, in order.
+//! Receives messages from the transport and decodes them outside the engine's task. The messages of a running snapshot
+//! transfer go to the transfers thread, and all other messages go to the engine's task, in order.
 
 use std::sync::Arc;
 
@@ -11,15 +11,19 @@ use tokio::sync::mpsc::Sender;
 use crate::clock;
 use crate::consistency_check::HashReport;
 use crate::early_reply::EarlyReplyMessage;
+use crate::history::Stamp;
 use crate::log_summary::LogSummary;
 use crate::message::ReplicaMessage;
-use crate::rollback_check::RollbackMessage;
+use crate::rollback_check::{GREETING_TAG, Greeting};
+use crate::transfer::TransferMessage;
 use crate::transfer_task::TransferTask;
 use crate::watchdog::{Iteration, Watchdog};
 
 /// A message for the engine's task.
 pub(crate) struct PeerMessage<M> {
     pub(crate) from: NodeId,
+    /// The stamp of a message that can change what this node commits or whether it stops.
+    pub(crate) stamp: Option<Stamp>,
     pub(crate) content: PeerContent<M>,
 }
 
@@ -30,7 +34,9 @@ pub(crate) enum PeerContent<M> {
     AppliedHashes(HashReport),
     EarlyReply(EarlyReplyMessage),
     LogSummary(LogSummary),
-    Rollback(RollbackMessage),
+    Greeting(Greeting),
+    Milestone(u32),
+    SnapshotOffer(Box<TransferMessage>),
     SnapshotWanted {
         at_least: LogIndex,
     },
@@ -54,7 +60,7 @@ pub(crate) async fn run<E: Engine>(
 async fn pass_crash_hints<M>(transport: &dyn Transport, inbox: &Sender<PeerMessage<M>>) {
     loop {
         let from = transport.next_crash_hint().await;
-        if inbox.send(PeerMessage { from, content: PeerContent::CrashHint }).await.is_err() {
+        if inbox.send(PeerMessage { from, stamp: None, content: PeerContent::CrashHint }).await.is_err() {
             return;
         }
     }
@@ -72,8 +78,8 @@ async fn pass_messages<E: Engine>(
         for incoming in batch.drain(..) {
             match decode::<E::Message>(&incoming, tasks) {
                 Ok(None) => {}
-                Ok(Some(content)) => {
-                    if inbox.send(PeerMessage { from: incoming.from, content }).await.is_err() {
+                Ok(Some(message)) => {
+                    if inbox.send(message).await.is_err() {
                         return;
                     }
                 }
@@ -88,18 +94,26 @@ async fn pass_messages<E: Engine>(
 fn decode<M: serde::de::DeserializeOwned>(
     incoming: &Incoming,
     tasks: &SyncSender<TransferTask>,
-) -> Result<Option<PeerContent<M>>, CodecError> {
-    if let Some(message) = EarlyReplyMessage::decode_tagged(&incoming.payload) {
-        return Ok(Some(PeerContent::EarlyReply(message?)));
+) -> Result<Option<PeerMessage<M>>, CodecError> {
+    let message = |stamp, content| Ok(Some(PeerMessage { from: incoming.from, stamp, content }));
+    if let Some(reply) = EarlyReplyMessage::decode_tagged(&incoming.payload) {
+        return message(None, PeerContent::EarlyReply(reply?));
+    }
+    if let [GREETING_TAG, frame @ ..] = &incoming.payload[..] {
+        return message(None, PeerContent::Greeting(codec::decode(frame)?));
     }
     if incoming.lane != Lane::Bulk {
-        return Ok(Some(PeerContent::Engine(codec::decode_shared(&incoming.payload)?)));
+        let (stamp, content) = codec::decode_shared(&incoming.payload)?;
+        return message(Some(stamp), PeerContent::Engine(content));
     }
     match codec::decode(&incoming.payload)? {
-        ReplicaMessage::AppliedHashes(hashes) => Ok(Some(PeerContent::AppliedHashes(hashes))),
-        ReplicaMessage::LogSummary(summary) => Ok(Some(PeerContent::LogSummary(summary))),
-        ReplicaMessage::SnapshotWanted { at_least } => Ok(Some(PeerContent::SnapshotWanted { at_least })),
-        ReplicaMessage::Rollback(message) => Ok(Some(PeerContent::Rollback(message))),
+        ReplicaMessage::AppliedHashes(stamp, hashes) => message(Some(stamp), PeerContent::AppliedHashes(hashes)),
+        ReplicaMessage::LogSummary(summary) => message(None, PeerContent::LogSummary(summary)),
+        ReplicaMessage::SnapshotWanted { at_least } => message(None, PeerContent::SnapshotWanted { at_least }),
+        ReplicaMessage::Milestone(milestone) => message(None, PeerContent::Milestone(milestone)),
+        ReplicaMessage::Transfer(offer @ TransferMessage::Offer { .. }) => {
+            message(None, PeerContent::SnapshotOffer(Box::new(offer)))
+        }
         ReplicaMessage::Position(position) => {
             // If the queue is full, the next report replaces this report.
             let _ = tasks.try_send(TransferTask::Position { from: incoming.from, position });

@@ -4,7 +4,8 @@
 
 use std::sync::Arc;
 
-use consensus_api::{LogId, LogStore, Write};
+use bytes::Bytes;
+use consensus_api::{HistoryUpdate, LogId, LogStore, Write};
 use runtime::time::Instant;
 use runtime::worker::Receiver;
 
@@ -13,7 +14,9 @@ use crate::counters::Counters;
 use crate::error::{FatalError, fatal};
 
 pub(crate) enum LogChange {
-    Write(Write),
+    /// A write, and the stamp to store with it.
+    Write(Write, Bytes),
+    History(HistoryUpdate),
     /// Remove everything up to here.
     Trim(LogId),
 }
@@ -28,16 +31,13 @@ pub(crate) async fn run(
     completions: &Completions,
     counters: &Counters,
 ) -> Result<(), FatalError> {
-    let mut group = Vec::new();
+    let mut group = Group::default();
     while let Ok(first) = changes.recv().await {
         let waiting = changes.try_iter().take(WRITES_PER_GROUP_MAX - 1);
         for change in [first].into_iter().chain(waiting) {
-            match change {
-                LogChange::Write(write) => group.push(write),
-                LogChange::Trim(base) => {
-                    write(log, &mut group, completions, counters).await?;
-                    trim(log, base, completions, counters)?;
-                }
+            if let Some(base) = group.add(change) {
+                write(log, &mut group, completions, counters).await?;
+                trim(log, base, completions, counters)?;
             }
         }
         write(log, &mut group, completions, counters).await?;
@@ -45,32 +45,64 @@ pub(crate) async fn run(
     Ok(())
 }
 
+/// The changes that become one atomic batch.
+#[derive(Default)]
+struct Group {
+    writes: Vec<Write>,
+    /// The latest runs and the latest stamp, or `None` if the group is empty.
+    history: Option<HistoryUpdate>,
+    /// The number of updates with runs, which each get a completion.
+    runs: usize,
+}
+
+impl Group {
+    /// Adds a change, or returns the new base if the change is a trim.
+    fn add(&mut self, change: LogChange) -> Option<LogId> {
+        let HistoryUpdate { runs, stamp } = match change {
+            LogChange::Trim(base) => return Some(base),
+            LogChange::History(update) => update,
+            LogChange::Write(write, stamp) => {
+                self.writes.push(write);
+                HistoryUpdate { runs: None, stamp }
+            }
+        };
+        self.runs += usize::from(runs.is_some());
+        self.history = Some(HistoryUpdate { runs: runs.or(self.history.take().and_then(|it| it.runs)), stamp });
+        None
+    }
+
+    /// Writes the group. Returns when it began, or `None` if the group is empty.
+    fn begin_write(&mut self, log: &dyn LogStore) -> Result<Option<Instant>, FatalError> {
+        let Some(history) = self.history.take() else { return Ok(None) };
+        let base = log.base().index;
+        self.writes.iter_mut().for_each(|write| write.skip_through(base));
+        let began = Instant::now();
+        log.write_with_history(&self.writes, &history).map(|()| Some(began)).map_err(fatal(FatalError::LogWrite))
+    }
+
+    /// Reports the group as durable, and empties it.
+    fn end_write(&mut self, began: Instant, completions: &Completions, counters: &Counters) {
+        if let Some(last) = self.writes.last() {
+            counters.sync_durations.lock().record(began.elapsed());
+            counters.stored.lock().write(&self.writes);
+            completions.send(Completion::Persisted(last.id));
+        }
+        (0..std::mem::take(&mut self.runs)).for_each(|_| completions.send(Completion::RunsStored));
+        self.writes.clear();
+    }
+}
+
 async fn write(
     log: &dyn LogStore,
-    group: &mut Vec<Write>,
+    group: &mut Group,
     completions: &Completions,
     counters: &Counters,
 ) -> Result<(), FatalError> {
-    if !group.is_empty() {
-        let began = begin_write(log, group)?;
+    if let Some(began) = group.begin_write(log)? {
         runtime::worker::returned().await;
-        end_write(group, began, completions, counters);
-        group.clear();
+        group.end_write(began, completions, counters);
     }
     Ok(())
-}
-
-fn begin_write(log: &dyn LogStore, group: &mut [Write]) -> Result<Instant, FatalError> {
-    let base = log.base().index;
-    group.iter_mut().for_each(|write| write.skip_through(base));
-    let began = Instant::now();
-    log.write(group).map(|()| began).map_err(fatal(FatalError::LogWrite))
-}
-
-fn end_write(group: &[Write], began: Instant, completions: &Completions, counters: &Counters) {
-    counters.sync_durations.lock().record(began.elapsed());
-    counters.stored.lock().write(group);
-    group.last().into_iter().for_each(|last| completions.send(Completion::Persisted(last.id)));
 }
 
 fn trim(log: &dyn LogStore, base: LogId, completions: &Completions, counters: &Counters) -> Result<(), FatalError> {
@@ -88,12 +120,12 @@ pub(crate) struct QuickLog {
 
 impl QuickLog {
     pub(crate) fn change(&self, change: LogChange, counters: &Counters) -> Result<(), FatalError> {
-        let outcome = match change {
-            LogChange::Trim(base) => trim(&*self.log, base, &self.completions, counters),
-            LogChange::Write(write) => {
-                let group = &mut [write];
-                begin_write(&*self.log, group).map(|began| end_write(group, began, &self.completions, counters))
-            }
+        let mut group = Group::default();
+        let outcome = match group.add(change) {
+            Some(base) => trim(&*self.log, base, &self.completions, counters),
+            None => group
+                .begin_write(&*self.log)
+                .map(|began| began.into_iter().for_each(|began| group.end_write(began, &self.completions, counters))),
         };
         outcome.inspect_err(|error| self.completions.send(Completion::Fatal(error.clone())))
     }

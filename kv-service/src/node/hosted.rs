@@ -22,7 +22,7 @@ use super::service::{open_machine, settings};
 use crate::config::NodeConfig;
 use crate::error::ServiceError;
 use crate::settings::Settings;
-use crate::{bootstrap, engine_options, engines};
+use crate::{bootstrap, engine_options, engines, users};
 
 /// What a program provides for a [`HostedNode`].
 pub trait Host {
@@ -89,13 +89,26 @@ impl HostedNode {
         let (kv, node) = (machine.reader(), ready.start_with(host.machine(machine))?);
         let (log, replica) = (host.log(&node), node.replica().clone());
         let counts = Box::new(move || Counts { store: store.counts(), replica: replica.counts(), ..Counts::default() });
-        let parts =
-            Parts { log, kv, revisions, peers, disk: None, backups: None, scrub: None, certificates, counts, settings };
+        let confirmed_users = users::confirmed_versions(node.replica().clone());
+        let parts = Parts {
+            log,
+            kv,
+            revisions,
+            peers,
+            confirmed_users,
+            disk: None,
+            backups: None,
+            scrub: None,
+            certificates,
+            counts,
+            settings,
+        };
         let service = Arc::new(Service::new(parts));
         tokio::select! {
             biased;
             () = ports.serve(service.clone(), async { drop(node.stopped().await) }) => {}
             () = super::run_tasks(config, &ports, &service) => {}
+            () = users::confirm(&service, node.replica(), async |_| true) => {}
         }
         node.stopped().await.map_err(super::stop_error)
     }

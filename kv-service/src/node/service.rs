@@ -41,6 +41,7 @@ pub(super) fn start<S: NodeStore>(
         kv,
         revisions,
         peers: Arc::new(peers),
+        confirmed_users: crate::users::confirmed_versions(node.replica().clone()),
         disk: store.clone().disk(),
         backups: store.backups(),
         scrub: store.clone().scrub(),

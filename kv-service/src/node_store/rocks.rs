@@ -51,12 +51,12 @@ impl NodeStore for RocksStore {
         Some(Arc::new(RocksDisk(self)))
     }
 
-    fn has_users(&self) -> bool {
-        RocksStore::has_users(self)
+    fn users_version(&self) -> u32 {
+        RocksStore::users_version(self)
     }
 
-    fn mark_has_users(&self) -> Result<(), ServiceError> {
-        RocksStore::mark_has_users(self).map_err(ServiceError::storage)
+    fn record_users_version(&self, version: u32) -> Result<(), ServiceError> {
+        RocksStore::record_users_version(self, version).map_err(ServiceError::storage)
     }
 }
 

@@ -14,7 +14,7 @@ use crate::raw_http::{Response, ask};
 const PATIENT: &str = "--timeout-ms=60000";
 
 impl Cluster {
-    /// Waits until node 1 is connected to all members, as the first user requires.
+    /// Waits until node 1 is connected to all members.
     pub async fn wait_until_connected(&self) {
         self.wait_for_members(1, "all are connected", |reply| reply.members.iter().all(|member| member.http.is_some()))
             .await;
@@ -146,12 +146,42 @@ async fn users_survive_a_join_a_switch_a_restart_and_a_restore(engine: &'static 
     assert_roles(&restored, 1);
 }
 
+async fn a_member_that_was_down_serves_nobody_whose_access_has_ended(engine: &'static str) {
+    let mut cluster = Cluster::start(engine, 3).await;
+    cluster.output_of("put a/k v");
+    cluster.kill(3);
+    let root = cluster.add_user("", "root", "admin ''");
+    cluster.kv_as(&root, "auth enable --timeout-ms=2000").fails(1, &["not confirmed by node 3"]);
+    cluster.run(3);
+    wait_for("all members confirm", async || (cluster.kv_as(&root, "auth enable").status == Some(0)).then_some(()))
+        .await;
+    let ada = cluster.add_user(&root, "ada", "admin ''");
+    // No later write stores that this entry is committed, so the node restarts without having applied it.
+    cluster.kv_as(&root, &format!("user remove ada {PATIENT}")).ok();
+
+    cluster.kill_all();
+    let mark = cluster.mark(3);
+    cluster.run(3);
+    cluster.line(&[mark], "the cluster has users").await;
+    let paths = ["kv/a/k?consistency=stale", "snapshot?consistency=stale", "watch?from_revision=1", "status"];
+    std::thread::scope(|scope| {
+        for (path, token) in paths.iter().flat_map(|path| [(path, ""), (path, &*ada)]) {
+            let (address, bearer) = (cluster.http(3), format!("Bearer {token}"));
+            scope.spawn(move || {
+                let headers = Vec::from_iter((!token.is_empty()).then_some(("Authorization", &*bearer)));
+                let status = ask(&address, "GET", &format!("/v1/{path}"), &headers, "").status;
+                assert!([401, 503].contains(&status), "{path}: {status}");
+            });
+        }
+    });
+}
+
 fn has_items(page: &serde_json::Value) -> bool {
     page["items"][0].is_object()
 }
 
 tests!(
-    each_engine: [users_survive_a_join_a_switch_a_restart_and_a_restore],
+    each_engine: [a_member_that_was_down_serves_nobody_whose_access_has_ended, users_survive_a_join_a_switch_a_restart_and_a_restore],
     quepaxa: [roles_hold_on_open_connections_of_the_client_protocol],
 );
 

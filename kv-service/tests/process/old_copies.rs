@@ -3,9 +3,6 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
-
-use tokio::time::sleep;
 
 use crate::cli::{program, run};
 use crate::harness::{Cluster, wait_for};
@@ -62,7 +59,6 @@ async fn peers_reject_an_old_copy_of_a_stopped_node(engine: &'static str) {
     cluster.kill(victim);
     cluster.node(victim).data_dir = copy;
     assert_refuses_to_run(&mut cluster, victim, "went back in time").await;
-    cluster.logged(leader, "went back in time").await;
     assert_refuses_to_run(&mut cluster, victim, "is an old copy").await;
     cluster.http_client(&[leader]).put("k", "undisturbed").await.unwrap();
 }
@@ -104,18 +100,53 @@ async fn a_volume_that_was_rolled_back_is_refused(engine: &'static str) {
     let leader = cluster.leader().await;
     let victim = cluster.others(leader)[0];
     let snapshot = snapshot_volume(&mut cluster, victim).await;
-    // The members report their progress once a second.
-    let since = Instant::now();
-    while since.elapsed() < Duration::from_secs(3) {
-        put_keys(&cluster, victim, "after", 1).await;
-        sleep(Duration::from_millis(50)).await;
-    }
+    put_keys(&cluster, victim, "after", 3).await;
     cluster.kill(victim);
     cluster.node(victim).data_dir = snapshot;
-    for _ in 0..2 {
-        assert_refuses_to_run(&mut cluster, victim, "this node's volume was rolled back").await;
-    }
+    assert_refuses_to_run(&mut cluster, victim, "this node's volume was rolled back").await;
+    assert_refuses_to_run(&mut cluster, victim, "is an old copy").await;
     put_keys(&cluster, leader, "undisturbed", 1).await;
+}
+
+/// Starts all nodes, of which only node 1 has the key `lost2`, and node 2 is an old copy.
+async fn assert_only_the_copy_stops(cluster: &mut Cluster) {
+    let mark = cluster.mark(2);
+    [1, 2, 3].into_iter().for_each(|id| cluster.run(id));
+    assert_eq!(cluster.wait_for_exit(2).await.code(), Some(1));
+    assert!(cluster.lines_since(mark).iter().any(|line| line.contains("went back in time")));
+    for id in [1, 3] {
+        cluster.http_client(&[id]).put_until_ok("later", "v").await;
+        assert_eq!(cluster.http_client(&[id]).get("lost2").await.unwrap().unwrap(), "v");
+    }
+}
+
+async fn an_old_copy_that_has_started_alone_is_still_refused(engine: &'static str) {
+    let mut cluster = Cluster::start(engine, 3).await;
+    cluster.signal(2, "TERM");
+    cluster.wait_for_exit(2).await;
+    let copy = cluster.directory.path().join("copy");
+    copy_directory(&cluster.data_dir(2), &copy).await;
+    cluster.run(2);
+    cluster.wait_until_up(2).await;
+    cluster.kill(3);
+    put_keys(&cluster, 1, "lost", 3).await;
+    cluster.kill_all();
+    cluster.node(2).data_dir = copy;
+    let mark = cluster.mark(2);
+    cluster.run(2);
+    cluster.line(&[mark], "store opened").await;
+    cluster.kill(2);
+    assert_only_the_copy_stops(&mut cluster).await;
+}
+
+async fn evidence_of_a_rollback_survives_a_restart_of_all_nodes(engine: &'static str) {
+    let mut cluster = Cluster::start(engine, 3).await;
+    let snapshot = snapshot_volume(&mut cluster, 2).await;
+    cluster.kill(3);
+    put_keys(&cluster, 1, "lost", 3).await;
+    cluster.kill_all();
+    cluster.node(2).data_dir = snapshot;
+    assert_only_the_copy_stops(&mut cluster).await;
 }
 
 async fn the_only_copy_of_writes_that_a_rollback_has_lost_is_kept(engine: &'static str) {
@@ -129,9 +160,11 @@ async fn the_only_copy_of_writes_that_a_rollback_has_lost_is_kept(engine: &'stat
     put_keys(&cluster, 2, "other", 40).await;
     let mark = cluster.mark(1);
     cluster.run(1);
-    assert_eq!(cluster.wait_for_exit(1).await.code(), Some(1));
-    let log = cluster.lines_since(mark).join("\n");
-    assert!(log.contains("rolled back") && log.contains("the only copy") && !log.contains("panicked"), "{log}");
+    assert_eq!(cluster.wait_for_exit(2).await.code(), Some(1));
+    cluster.line(&[mark], "keep every data directory").await;
+    assert!(cluster.http_client(&[1]).get("lost0").await.is_err(), "node 1 must not follow node 3");
+    cluster.signal(1, "TERM");
+    assert_eq!(cluster.wait_for_exit(1).await.code(), Some(0));
     let mut salvage = program(cluster.directory.path());
     let report =
         run(salvage.arg("salvage").arg(cluster.data_dir(1)).arg("--output").arg(cluster.directory.path().join("kept")))
@@ -140,4 +173,4 @@ async fn the_only_copy_of_writes_that_a_rollback_has_lost_is_kept(engine: &'stat
     assert!(kept >= 30, "{report}");
 }
 
-tests!(each_engine: [a_volume_that_was_rolled_back_is_refused, the_only_copy_of_writes_that_a_rollback_has_lost_is_kept, a_copy_of_a_running_node_can_be_recovered_as_a_new_cluster, peers_reject_an_old_copy_of_a_stopped_node], paxos: [a_copy_of_a_running_node_never_starts]);
+tests!(each_engine: [an_old_copy_that_has_started_alone_is_still_refused, evidence_of_a_rollback_survives_a_restart_of_all_nodes, a_volume_that_was_rolled_back_is_refused, the_only_copy_of_writes_that_a_rollback_has_lost_is_kept, a_copy_of_a_running_node_can_be_recovered_as_a_new_cluster, peers_reject_an_old_copy_of_a_stopped_node], paxos: [a_copy_of_a_running_node_never_starts]);

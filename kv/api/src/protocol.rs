@@ -361,7 +361,7 @@ pub enum ErrorCode {
     TransferFailed,
     /// 504: the write may have been applied, or may still be.
     UnknownOutcome,
-    /// 409: a member is not ready for an engine switch, or for the creation of the first user. Nothing changed.
+    /// 409: a member is not ready for an engine switch, or for the replacement of a token. Nothing changed.
     MemberNotReady,
     /// 507: the quota or the limit of the index is reached, or the disk is full. This copy was not applied. Reads and deletes still work.
     NoSpace,

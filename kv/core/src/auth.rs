@@ -14,6 +14,7 @@ mod admin_permit;
 mod audit;
 mod caller;
 mod changes;
+mod confirmation;
 mod login;
 mod named_roles;
 mod passwords;
@@ -42,6 +43,7 @@ pub(crate) use admin_permit::AdminPermit;
 pub use audit::AuditLine;
 pub use caller::Caller;
 pub use changes::{CredentialRules, GRANTS_MAX, TOKENS_MAX, USERS_MAX};
+pub use confirmation::ConfirmedVersions;
 pub use login::LoginError;
 pub use named_roles::{ROLES_MAX, ROLES_PER_USER_MAX, RoleRequest};
 pub use permissions::{Need, Permissions};
@@ -57,6 +59,7 @@ pub struct Auth {
     backend: Arc<Backend>,
     certificates: Certificates,
     passwords: Passwords,
+    confirmed: ConfirmedVersions,
     barrier: Arc<SharedBarrier>,
     /// Whether the node started without users. Such a node may apply outdated versions of the users while it catches
     /// up.
@@ -66,8 +69,9 @@ pub struct Auth {
 }
 
 impl Auth {
-    pub(crate) fn new(backend: Arc<Backend>, certificates: Certificates) -> Auth {
+    pub(crate) fn new(backend: Arc<Backend>, certificates: Certificates, confirmed: ConfirmedVersions) -> Auth {
         Auth {
+            confirmed,
             certificates,
             passwords: Passwords::new(),
             started_without_users: backend.kv.auth().version == 0,
@@ -88,7 +92,12 @@ impl Auth {
     }
 
     fn is_in_use(&self, state: &AuthState) -> bool {
-        state.version > 0 || self.backend.peers.has_users()
+        state.version > 0 || self.backend.peers.users_version() > 0
+    }
+
+    /// Returns the highest version of the users that this node has applied or heard of.
+    pub fn known_version(&self) -> u32 {
+        self.users().version.max(self.backend.peers.users_version())
     }
 
     /// Returns the principal's permissions according to the users that this node has applied. Never waits.
@@ -98,6 +107,7 @@ impl Auth {
         let state = self.users();
         let may_be_behind = !has_caught_up && self.is_in_use(&state);
         let enforcement = match may_be_behind {
+            true if state.version < self.backend.peers.users_version() => Enforcement::UsersOutdated,
             true if self.started_without_users => Enforcement::UsersUnknown,
             true => Enforcement::Roles,
             false if state.is_enabled => Enforcement::Roles,

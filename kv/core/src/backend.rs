@@ -82,8 +82,8 @@ pub trait Peers: Send + Sync {
     /// Returns whether the peer is connected.
     fn is_connected(&self, node: NodeId) -> bool;
 
-    /// Returns whether a peer or an earlier run has reported that the cluster has users.
-    fn has_users(&self) -> bool;
+    /// Returns the highest version of the users that a peer or an earlier run has reported, or zero.
+    fn users_version(&self) -> u32;
 
     /// Returns the HTTP address of this node or of a connected peer, as `host:port`. The address has the prefix
     /// `https://` if the node requires HTTPS.

@@ -93,6 +93,12 @@ pub enum Unknown {
     /// The node gave up on a write that it had proposed, or may have proposed, without getting a reply.
     #[error("the outcome is unknown: {0}; read the state before you retry")]
     Abandoned(&'static str),
+    /// A change that takes access away was applied, but these members may not enforce it yet.
+    #[error(
+        "the change is applied, but not confirmed by {0}, where old data stays readable under the earlier rules until you \
+         reconnect that node, or stop and remove it; then 'kv-service auth enable' checks all members again"
+    )]
+    Unconfirmed(String),
 }
 
 /// The limit of space, or the alarm, because of which a write was not proposed.

@@ -8,7 +8,7 @@ use kv_machine::KvReader;
 use tokio::sync::watch;
 
 use crate::admin::{Admin, Backups};
-use crate::auth::Auth;
+use crate::auth::{Auth, ConfirmedVersions};
 use crate::backend::{Backend, Peers, Settings};
 use crate::certificates::Certificates;
 use crate::memory::Memory;
@@ -32,6 +32,8 @@ pub struct Parts {
     pub revisions: RevisionSignal,
     /// The node's connections to the other nodes.
     pub peers: Arc<dyn Peers>,
+    /// The source of the version of the users that each member has confirmed.
+    pub confirmed_users: ConfirmedVersions,
     /// The store's disk, or `None` for a store in memory.
     pub disk: Option<Arc<dyn Disk>>,
     /// The store's snapshots, or `None` if they cannot be downloaded.
@@ -64,11 +66,12 @@ pub struct Service {
 impl Service {
     /// Creates the service. It starts no task: see [`Service::run`].
     pub fn new(parts: Parts) -> Service {
-        let Parts { log, kv, revisions, peers, disk, backups, scrub, certificates, counts, settings } = parts;
+        let Parts { log, kv, revisions, peers, confirmed_users, disk, backups, scrub, certificates, counts, settings } =
+            parts;
         let memory = Memory::new(settings.memory);
         let backend = Arc::new(Backend::new(log, kv, peers, settings));
         let space = Arc::new(SpaceMonitor::new(backend.clone(), disk));
-        let auth = Arc::new(Auth::new(backend.clone(), certificates.clone()));
+        let auth = Arc::new(Auth::new(backend.clone(), certificates.clone(), confirmed_users));
         let reader = Arc::new(Reader::new(backend.clone(), auth.clone(), &memory));
         let writer = Arc::new(Writer::new(backend.clone(), auth.clone(), reader.clone(), space.clone()));
         let watches =

@@ -74,8 +74,10 @@ pub struct FakeLog {
     pub batches: Mutex<Vec<usize>>,
     /// The connected peers.
     pub connected: Mutex<BTreeSet<NodeId>>,
-    /// Whether a peer has reported that the cluster has users.
-    pub has_users: AtomicBool,
+    /// The version of the users that a peer or an earlier run has reported.
+    pub users_version: std::sync::atomic::AtomicU32,
+    /// The members that confirm no version of the users.
+    pub unconfirmed: Arc<Mutex<BTreeSet<NodeId>>>,
     /// The HTTP address of each connected peer.
     pub http_addresses: Mutex<BTreeMap<NodeId, String>>,
     /// Whether the peers report that this node was removed.
@@ -177,7 +179,8 @@ impl FakeLog {
             timeouts: Mutex::default(),
             batches: Mutex::default(),
             connected: Mutex::default(),
-            has_users: AtomicBool::new(false),
+            users_version: 0.into(),
+            unconfirmed: Arc::default(),
             http_addresses: Mutex::new([(NodeId(2), "two.example:8002".to_owned())].into()),
             is_removed: AtomicBool::new(false),
             unapplied: Mutex::default(),
@@ -192,11 +195,13 @@ impl FakeLog {
 
     /// Works like [`FakeLog::service`], but lets the test change the parts first.
     pub fn service_with(self: &Arc<Self>, change: impl FnOnce(&mut Parts)) -> Arc<Service> {
+        let unconfirmed = self.unconfirmed.clone();
         let mut parts = Parts {
             log: self.clone(),
             kv: self.kv.clone(),
             revisions: self.revisions.clone(),
             peers: self.clone(),
+            confirmed_users: Box::new(move |node| if unconfirmed.lock().contains(&node) { 0 } else { u32::MAX }),
             disk: None,
             backups: None,
             scrub: None,
@@ -258,8 +263,8 @@ impl Peers for FakeLog {
         self.connected.lock().contains(&node)
     }
 
-    fn has_users(&self) -> bool {
-        self.has_users.load(Ordering::Relaxed)
+    fn users_version(&self) -> u32 {
+        self.users_version.load(Ordering::Relaxed)
     }
 
     fn http_address_of(&self, node: NodeId) -> Option<String> {

@@ -1,12 +1,11 @@
 //! A data directory with RocksDB as a node's store.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use consensus_api::{Era, NodeId, SnapshotId, Store, StoreError, StoreOwner, StoreStart};
+use consensus_api::{Era, NodeId, SnapshotId, Store, StoreError, StoreOwner};
 use replica::scrub::{Scrub, ScrubPass};
 use storage_rocks::{MEMORY_BYTES_DEFAULT, Restore, RocksStore, StorageError, StoreOptions};
 
@@ -80,12 +79,8 @@ fn open(directory: &Path, owner: StoreOwner) -> Result<RocksStore, StorageError>
 }
 
 impl SupervisedStore for RocksStore {
-    fn peer_starts(&self) -> Result<BTreeMap<NodeId, StoreStart>, StoreError> {
-        Ok(RocksStore::peer_starts(self)?)
-    }
-
-    fn save_peer_starts(&self, starts: &BTreeMap<NodeId, StoreStart>) -> Result<(), StoreError> {
-        Ok(RocksStore::save_peer_starts(self, starts)?)
+    fn early_peers(&self) -> Result<Vec<NodeId>, StoreError> {
+        Ok(RocksStore::early_peers(self)?)
     }
 
     fn mark_outdated(&self) -> Result<(), StoreError> {

@@ -4,9 +4,9 @@ use consensus_api::{
     ClusterId, EngineName, MemberError, NodeId, OptionError, REPLACE_NODE, ReadMode, Rejection, RequestError,
     SnapshotId, StoreId, StoreOwner, WriteQuorum,
 };
-use replica::{FatalError, ReplicaError};
+use replica::{FatalError, OldCopy, ReplicaError};
 #[cfg(feature = "quic")]
-use transport_quic::{HandshakeRejection, TransportError};
+use transport_quic::TransportError;
 
 use crate::machine::{BoxError, MachineError};
 
@@ -115,10 +115,6 @@ pub enum StartError {
         /// This node's current store.
         found: StoreId,
     },
-    /// A peer has seen a later start of this store, so the data directory is an old copy.
-    #[cfg(feature = "quic")]
-    #[error(transparent)]
-    Outdated(HandshakeRejection),
     /// A peer has bootstrapped a cluster with other founders or settings.
     #[error(
         "a peer belongs to cluster {theirs}, whose founders are not the nodes named here (they would be {ours}); give \
@@ -233,10 +229,9 @@ pub enum StopError {
         /// A description of the damage, and the remedy.
         reason: String,
     },
-    /// A peer has seen a later start of this store, so the data directory is an old copy. It will not open again.
-    #[cfg(feature = "quic")]
-    #[error("the peer rejected this node: {0}")]
-    Outdated(HandshakeRejection),
+    /// A peer has seen a later state of this store, so the data directory is an old copy. It will not open again.
+    #[error(transparent)]
+    Outdated(OldCopy),
     /// A member has become the founder of a new cluster, which replaces this cluster. The data directory will not open
     /// again.
     #[error("node {member} was recovered as a new cluster; join that with a blank data directory")]

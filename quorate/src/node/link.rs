@@ -22,8 +22,7 @@ use crate::machine::FullSnapshots;
 ///
 /// - A `Security` selects QUIC, with the feature `quic`.
 /// - An `Arc` of any [`Transport`] selects that transport, which the node closes when it stops. The transport must
-///   authenticate its peers, and connect only nodes of one cluster. A node then still recognises a lost store, but not an
-///   old copy of a store.
+///   authenticate its peers, and connect only nodes of one cluster.
 #[derive(Clone)]
 pub struct Network(pub(super) Kind);
 
@@ -115,18 +114,12 @@ impl Link {
     ) -> Result<(), StartError> {
         let base = consensus_api::LogStore::base(&*store.log()).index.max(consensus_api::LogIndex(1));
         let transfer = &settings.snapshots.transfer;
-        let fetch = async |transport| {
-            Ok(replica::fetch_snapshot(store.snapshots(), transport, base, transfer).await.map(drop)?)
-        };
-        match self {
+        let transport: &dyn Transport = match self {
             #[cfg(feature = "quic")]
-            Link::Quic(transport) => tokio::select! {
-                biased;
-                fetched = fetch(&**transport as &dyn Transport) => fetched,
-                error = quic::until_outdated(store, transport) => Err(error),
-            },
-            Link::Custom(greeter) => fetch(&**greeter as &dyn Transport).await,
-        }
+            Link::Quic(transport) => &**transport,
+            Link::Custom(greeter) => &**greeter,
+        };
+        Ok(replica::fetch_snapshot(store.snapshots(), transport, base, transfer).await.map(drop)?)
     }
 
     pub(super) fn parts(

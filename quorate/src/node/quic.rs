@@ -3,8 +3,7 @@
 mod address_update;
 mod bootstrap;
 mod old_cluster;
-mod outdated_store;
-mod repair;
+mod replaced_cluster;
 mod security;
 
 use std::sync::Arc;
@@ -14,12 +13,11 @@ use replica::Replica;
 use transport_quic::{LinkTiming, QuicTransport, TransportConfig};
 
 pub(super) use self::bootstrap::wait_for_founders;
-pub use self::outdated_store::successor_cluster;
-pub(super) use self::repair::until_outdated;
+pub use self::replaced_cluster::successor_cluster;
 pub use self::security::Security;
 use super::error::{StartError, StopError};
 use super::settings::Settings;
-use super::store::SupervisedStore;
+use super::store::{SupervisedStore, mark_outdated};
 
 /// Starts to listen.
 pub(super) async fn bind(
@@ -31,8 +29,6 @@ pub(super) async fn bind(
     let config = TransportConfig {
         node: settings.node,
         store: ident.store,
-        boots: ident.boots,
-        peer_starts: store.peer_starts().map_err(StartError::store)?,
         restored_from: ident.initial.restored_from,
         write_quorum: settings.write_quorum,
         options: settings.options_for_new_cluster()?,
@@ -49,8 +45,8 @@ pub(super) async fn bind(
     Ok(Arc::new(QuicTransport::bind(config).await?))
 }
 
-/// Updates the node's address and records the peers' starts, until the replica has stopped. Stops the replica, and returns
-/// the reason, if the store is outdated or if the node's old cluster still runs.
+/// Updates the node's address until the replica has stopped. Stops the replica, and returns
+/// the reason, if another cluster has replaced this node's cluster, or if the node's old cluster still runs.
 pub(super) async fn supervise<S: SupervisedStore>(
     replica: &Replica,
     store: &Arc<S>,
@@ -62,19 +58,16 @@ pub(super) async fn supervise<S: SupervisedStore>(
         address_update::run(replica, transport, &ident, may_change_address).await;
         std::future::pending().await
     };
-    let watch = async {
-        let failure = tokio::select! {
-            biased;
-            _ = replica.stopped() => return None,
-            () = update_address => return None,
-            error = outdated_store::detect(&ident, transport, replica) => {
-                outdated_store::mark(store.clone()).await;
-                error
-            }
-            error = old_cluster::detect(&ident, transport, replica) => StopError::OldCluster(error),
-        };
-        replica.shutdown().await;
-        Some(failure)
+    let failure = tokio::select! {
+        biased;
+        _ = replica.stopped() => return None,
+        () = update_address => return None,
+        error = replaced_cluster::detect(&ident, transport, replica) => {
+            mark_outdated(store.clone()).await;
+            error
+        }
+        error = old_cluster::detect(&ident, transport, replica) => StopError::OldCluster(error),
     };
-    tokio::join!(watch, outdated_store::save_peer_starts(store, transport, replica)).0
+    replica.shutdown().await;
+    Some(failure)
 }

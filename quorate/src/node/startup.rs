@@ -15,7 +15,7 @@ use super::link::Link;
 use super::proposal_queue;
 use super::proposer::Proposer;
 use super::settings::Settings;
-use super::store::{SupervisedStore, on_disk};
+use super::store::{SupervisedStore, known_peers, on_disk};
 use super::supervisor;
 use crate::machine::{Adapter, BoxError, Environment, Format, FullSnapshots, Machine, Progress, Reader, read_applied};
 
@@ -92,10 +92,10 @@ impl<S: SupervisedStore> Listening<S> {
     /// Continues in the store's cluster. A peer that never belonged to it shows that the settings are for another one.
     fn resume(self, cluster: ClusterId) -> Result<Ready<S>, StartError> {
         let founders = Membership::of_voters(self.store.ident().initial.founders);
-        let met = self.store.peer_starts().map_err(StartError::store)?;
-        // Only handshakes record which nodes this node has met.
+        let met = known_peers(&*self.store).map_err(StartError::store)?;
+        // A directory of format 18 has no record of the nodes that were met over a transport of the program.
         let has_record = !matches!(self.link, Link::Custom(_));
-        let is_unknown = |peer: &NodeId| has_record && !founders.contains(*peer) && !met.contains_key(peer);
+        let is_unknown = |peer: &NodeId| has_record && !founders.contains(*peer) && !met.contains(peer);
         if let Some(peer) = self.settings.peers.keys().copied().find(is_unknown) {
             return Err(StartError::UnknownPeer { peer, founders: founders.all_voters().collect() });
         }
@@ -130,7 +130,7 @@ impl<S: SupervisedStore> Ready<S> {
     /// for the snapshot of a member. It does not vote meanwhile.
     ///
     /// # Errors
-    /// Fails if the store fails fatally, if a peer has seen a later start of it, or if no peer exists.
+    /// Fails if the store fails fatally, or if no peer exists.
     pub async fn repair_tables(&self, before_fetch: impl FnOnce()) -> Result<bool, StartError> {
         let Listening { settings, store, link } = &self.node;
         let Some(damage) = store.table_damage() else { return Ok(false) };
@@ -140,7 +140,8 @@ impl<S: SupervisedStore> Ready<S> {
             return Ok(true);
         }
         let is_only_founder = self.founders.members.keys().eq([&settings.node]);
-        if is_only_founder && settings.peers.is_empty() && store.peer_starts().map_err(StartError::store)?.is_empty() {
+        if is_only_founder && settings.peers.is_empty() && known_peers(&**store).map_err(StartError::store)?.is_empty()
+        {
             return Err(StartError::NoIntactCopy { damage });
         }
         tracing::warn!(

@@ -1,28 +1,26 @@
 //! What a node needs from its store beyond the log, the tables and the snapshots.
 
-use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
 
-use consensus_api::{NodeId, SnapshotId, Store, StoreError, StoreStart};
+use consensus_api::{NodeId, SnapshotId, Store, StoreError};
 use replica::scrub::Scrub;
 
-/// A store that a node can run on. It remembers the starts of its peers' stores, so that old copies of a data directory
-/// are recognised, and it may be able to find and repair damage.
+/// A store that a node can run on. It may be able to find and repair damage. If it can be copied, its log must keep
+/// the [history](consensus_api::LogStore::history) by which the peers recognise an old copy.
 ///
 /// The methods that can fail may block on the disk, and fail only if the disk fails.
 pub trait SupervisedStore: Store {
     /// Whether the log never waits, so that the engine's task may write it.
     const HAS_QUICK_LOG: bool = false;
 
-    /// Returns the starts that [`save_peer_starts`](SupervisedStore::save_peer_starts) has saved.
-    fn peer_starts(&self) -> Result<BTreeMap<NodeId, StoreStart>, StoreError>;
+    /// Returns the peers that the node has met before its log began to keep a history.
+    fn early_peers(&self) -> Result<Vec<NodeId>, StoreError> {
+        Ok(Vec::new())
+    }
 
-    /// Saves the latest start of each peer's store durably.
-    fn save_peer_starts(&self, starts: &BTreeMap<NodeId, StoreStart>) -> Result<(), StoreError>;
-
-    /// Makes sure that the store is never opened again, because a peer has seen a later start of it.
+    /// Makes sure that the store is never opened again, because a peer has seen a later state of it.
     fn mark_outdated(&self) -> Result<(), StoreError>;
 
     /// Makes sure that the store is not opened again, because its data differs from that of other nodes. An attempt to
@@ -60,20 +58,25 @@ pub trait SupervisedStore: Store {
 impl SupervisedStore for memory::MemoryStore {
     const HAS_QUICK_LOG: bool = true;
 
-    fn peer_starts(&self) -> Result<BTreeMap<NodeId, StoreStart>, StoreError> {
-        Ok(BTreeMap::new())
-    }
-
-    fn save_peer_starts(&self, _: &BTreeMap<NodeId, StoreStart>) -> Result<(), StoreError> {
-        Ok(())
-    }
-
     fn mark_outdated(&self) -> Result<(), StoreError> {
         Ok(())
     }
 
     fn mark_diverged(&self, _: &str) -> Result<(), StoreError> {
         Ok(())
+    }
+}
+
+/// Returns the other nodes that the store's node has met or heard of.
+pub(super) fn known_peers(store: &impl SupervisedStore) -> Result<Vec<NodeId>, StoreError> {
+    let (known, node) = ([store.early_peers()?, replica::known_nodes(&*store.log())?], store.ident().owner.node);
+    Ok(known.into_iter().flatten().filter(|peer| *peer != node).collect())
+}
+
+/// Marks the store as outdated. A failure is only logged, because the node stops anyway.
+pub(super) async fn mark_outdated(store: Arc<impl SupervisedStore>) {
+    if let Err(error) = on_disk(move || store.mark_outdated()).await {
+        tracing::warn!(%error, "the data directory is not marked as outdated; do not start it again");
     }
 }
 

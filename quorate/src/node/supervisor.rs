@@ -1,7 +1,7 @@
 //! The task that accompanies a running replica, and owns its store and its link.
 //!
 //! It stops the replica if the store is damaged, if the peers show that the node must not run, or if the program has
-//! dropped the node. It marks the store of a replica that has diverged. It publishes the outcome last, when the data
+//! dropped the node. It marks the store of a replica that has diverged or is an old copy. It publishes the outcome last, when the data
 //! directory is free again.
 
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use super::error::StopError;
 use super::link::Link;
 use super::settings::Settings;
-use super::store::{SupervisedStore, on_disk};
+use super::store::{SupervisedStore, mark_outdated, on_disk};
 
 type OutcomeSender = watch::Sender<Option<Result<(), StopError>>>;
 
@@ -76,6 +76,10 @@ async fn run_until_stopped<S: SupervisedStore>(
     };
     replica.shutdown().await;
     let stopped = replica.stopped().await;
+    if let Err(FatalError::OldCopy(old_copy)) = stopped {
+        mark_outdated(store.clone()).await;
+        return Err(StopError::Outdated(old_copy));
+    }
     if let Err(FatalError::Diverged(divergence)) = stopped {
         let store = store.clone();
         if let Err(error) = on_disk(move || store.mark_diverged(&divergence.to_string())).await {

@@ -19,7 +19,9 @@ use super::manifest;
 use crate::error::StorageError;
 
 const MAGIC: &[u8; 8] = b"quorate\0";
-const VERSION: u32 = 8;
+const VERSION: u32 = 9;
+/// The oldest version whose tables this build reads.
+const VERSION_MIN: u32 = 8;
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// Receives the bytes of the files, with their offset.
@@ -73,10 +75,10 @@ fn read_cluster_and_manifest(input: &mut impl Read) -> Result<(Option<ClusterId>
         return invalid("it does not begin with the magic bytes");
     }
     let version = number(8);
-    if version != VERSION {
+    if !(VERSION_MIN..=VERSION).contains(&version) {
         return invalid(&format!(
-            "it has format version {version}, but this build reads version {VERSION}; restore it with the build that \
-             saved it, and copy the data to a new cluster with 'kv-service import'"
+            "it has format version {version}, but this build reads versions {VERSION_MIN} to {VERSION}; restore it \
+             with the build that saved it, and copy the data to a new cluster with 'kv-service import'"
         ));
     }
     let length = usize::try_from(number(12)).unwrap_or(usize::MAX);

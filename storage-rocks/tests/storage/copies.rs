@@ -1,11 +1,10 @@
 //! Copies of a data directory, and directories that a crash or a power failure has left.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use consensus_api::{NodeId, Store, StoreId, StoreStart};
+use consensus_api::{HistoryUpdate, LogStore, Store};
 use power_loss::UnsyncedData;
 use storage_rocks::{RocksStore, StorageError};
 use tempfile::TempDir;
@@ -83,29 +82,32 @@ fn a_store_that_is_marked_as_outdated_never_starts_again() {
     }
 }
 
-fn starts() -> BTreeMap<NodeId, StoreStart> {
-    [(NodeId(2), StoreStart { store: StoreId(22), boots: 5, incarnation: 77 })].into()
-}
-
 #[test]
-fn the_starts_of_the_peers_are_remembered() {
+fn a_stamp_alone_costs_no_sync_and_runs_are_stored_with_one() {
     let disk = Disk::default();
     let store = disk.open_store().unwrap();
-    assert!(store.peer_starts().unwrap().is_empty());
-    store.save_peer_starts(&starts()).unwrap();
+    let syncs_of = |runs: Option<&'static str>, stamp: &'static str| {
+        let (before, update) =
+            (store.counts().log.syncs, HistoryUpdate { runs: runs.map(Into::into), stamp: stamp.into() });
+        store.log().write_with_history(&[], &update).unwrap();
+        store.counts().log.syncs - before
+    };
+    assert_eq!([syncs_of(Some("runs"), "first"), syncs_of(None, "a long stamp"), syncs_of(None, "last")], [1, 0, 0]);
     drop(store);
-    assert_eq!(disk.open_store().unwrap().peer_starts().unwrap(), starts());
+    let stored = disk.open_store().unwrap().log().history().unwrap().unwrap();
+    assert_eq!((stored.runs, stored.stamps), (Some("runs".into()), vec!["first".into(), "last".into()]));
 }
 
 #[test]
 fn a_damaged_note_does_not_prevent_a_start() {
-    for note in ["log.manifest", "last-run", "peer-starts", "log/last-synced"] {
+    for note in ["log.manifest", "last-run", "log/last-seen", "log/last-synced"] {
         let disk = Disk::default();
-        disk.open_store().unwrap().save_peer_starts(&starts()).unwrap();
+        disk.open_store().unwrap().log().write_with_history(&[], &HistoryUpdate::default()).unwrap();
         let path = disk.path().join(note);
         invert(&path, length(&path) / 2, length(&path) / 2 + 1);
         assert_eq!(inspect(&disk.path()).unwrap().damage, [""; 0], "{note}");
-        assert_eq!(disk.open_store().unwrap().ident().boots, 2, "{note}");
+        let store = disk.open_store().unwrap();
+        assert!(store.ident().boots == 2 && store.log().history().is_ok(), "{note}");
     }
 }
 

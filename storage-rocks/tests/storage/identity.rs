@@ -112,11 +112,13 @@ fn an_unknown_table_is_rejected() {
 }
 
 #[test]
-fn the_store_remembers_that_the_cluster_has_users() {
+fn the_store_remembers_the_highest_version_of_the_users() {
     let disk = Disk::default();
-    assert!(!disk.open_store().unwrap().has_users());
-    disk.open_store().unwrap().mark_has_users().unwrap();
+    assert_eq!(disk.open_store().unwrap().users_version(), 0);
+    for version in [300, 7] {
+        disk.open_store().unwrap().record_users_version(version).unwrap();
+    }
     for _restart in 0..2 {
-        assert!(disk.open_store().unwrap().has_users());
+        assert_eq!(disk.open_store().unwrap().users_version(), 300);
     }
 }

@@ -227,10 +227,13 @@ fn a_truncated_or_corrupt_file_is_rejected_with_the_reason() {
         corrupted[at] ^= 0x20;
         error(&corrupted);
     }
-    for version in [7, 9] {
+    for version in [7, 10] {
         let mut other = file.clone();
         other[8] = version;
-        assert!(error(&other).contains(&format!("version {version}, but this build reads version 8; restore it with")));
+        assert!(
+            error(&other)
+                .contains(&format!("version {version}, but this build reads versions 8 to 9; restore it with"))
+        );
     }
     let mut longer = file.clone();
     longer.push(0);

@@ -1,6 +1,7 @@
-//! The nodes of a simulation, each in a process on its own host. A node that stops by itself ends the run with a panic.
+//! The nodes of a simulation, each in a process on its own host. A node that stops by itself ends the run with a panic,
+//! unless it runs on an old copy of its store.
 
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -77,7 +78,9 @@ pub struct Cluster {
 struct Member {
     flags: Vec<String>,
     costs: Arc<Mutex<Costs>>,
-    store: OnceCell<Arc<MemoryStore>>,
+    store: RefCell<Option<Arc<MemoryStore>>>,
+    is_rolled_back: Cell<bool>,
+    stop_reason: RefCell<Option<String>>,
     /// How often the node has moved to a new host.
     moves: Cell<u32>,
     is_synced: Cell<bool>,
@@ -190,9 +193,15 @@ impl Cluster {
             log_delay: node.log_delay,
             hashes: self.hashes.clone(),
             observed: self.observed.clone(),
-            member,
+            member: member.clone(),
         };
-        process.spawn::<()>(async move { panic!("node {id} has stopped: {:?}", node.run(run).await) });
+        member.stop_reason.take();
+        process.spawn(async move {
+            match node.run(run).await {
+                Err(error) if member.is_rolled_back.get() => member.stop_reason.replace(Some(error.to_string())),
+                outcome => panic!("node {id} has stopped: {outcome:?}"),
+            }
+        });
         Ok(())
     }
 
@@ -209,7 +218,25 @@ impl Cluster {
         self.tcp.vanish(&self.host_name(id));
         self.kill(id);
         self.peers.mark_host_dead(id);
-        self.members[&id].store.get().inspect(|store| store.tables().crash(0));
+        self.members[&id].store.borrow().iter().for_each(|store| store.tables().crash(0));
+    }
+
+    /// Copies a node's store, as a snapshot of its volume would. Its log must not have been trimmed.
+    pub fn copy_store(&self, id: NodeId) -> Result<Arc<MemoryStore>, BoxError> {
+        let store = self.members[&id].store.borrow().clone().ok_or("the node has never run")?;
+        crate::disk::copy(&store).map(Arc::new)
+    }
+
+    /// Kills a node, and puts a copy in the place of its store.
+    pub fn roll_back(&self, id: NodeId, copy: Arc<MemoryStore>) {
+        self.kill(id);
+        self.members[&id].store.replace(Some(copy));
+        self.members[&id].is_rolled_back.set(true);
+    }
+
+    /// Returns why a node that was [rolled back](Cluster::roll_back) has stopped since its last start, if it has.
+    pub fn stop_reason(&self, id: NodeId) -> Option<String> {
+        self.members[&id].stop_reason.borrow().clone()
     }
 
     /// Restarts a node on a new host. The membership keeps its old address.
@@ -274,7 +301,7 @@ impl Cluster {
     pub fn counts(&self, id: NodeId) -> NodeCounts {
         let (member, replica) =
             (&self.members[&id], self.node(id).map(|node| node.replica().counts()).unwrap_or_default());
-        let log = member.store.get().map(|store| store.counts().log).unwrap_or_default();
+        let log = member.store.borrow().as_ref().map(|store| store.counts().log).unwrap_or_default();
         NodeCounts {
             traffic: self.peers.traffic(id),
             log: LogCounts { syncs: if member.is_synced.get() { log.writes } else { 0 }, ..log },
@@ -297,7 +324,8 @@ struct NodeRun {
 impl Host for NodeRun {
     fn store(&self, owner: StoreOwner) -> Arc<impl SupervisedStore + use<>> {
         let blank = || Arc::new(MemoryStore::new(StoreId(owner.node.0.into()), owner, kv_machine::read_applied));
-        let (store, costs) = (self.member.store.get_or_init(blank).clone(), self.member.costs.clone());
+        let (store, costs) =
+            (self.member.store.borrow_mut().get_or_insert_with(blank).clone(), self.member.costs.clone());
         store.reopen();
         Arc::new(Disk {
             store,

@@ -1,13 +1,12 @@
 //! A store in memory whose log writes take time.
 
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::{
-    ClusterId, InitialCluster, LogId, LogIndex, LogStore, NodeId, RecoveredLog, SharedEntry, Store, StoreCounts,
-    StoreError, StoreIdent, StoreStart, Write,
+    ClusterId, HistoryUpdate, InitialCluster, LogId, LogIndex, LogStore, RecoveredLog, SharedEntry, Store, StoreCounts,
+    StoreError, StoreIdent, StoredHistory, Write,
 };
 use memory::{MemorySnapshots, MemoryStore, MemoryTables};
 use parking_lot::Mutex;
@@ -15,7 +14,24 @@ use quorate::store::SupervisedStore;
 use runtime::simulation::spend;
 use runtime::task::Handle;
 
-use crate::Costs;
+use crate::{BoxError, Costs};
+
+/// Copies a store whose log was never trimmed. The copy has blank tables, which its node rebuilds from the log.
+pub(crate) fn copy(store: &MemoryStore) -> Result<MemoryStore, BoxError> {
+    let (ident, log) = (store.ident(), store.log());
+    assert_eq!(log.base().index, LogIndex::ZERO, "the log was trimmed");
+    let copy = MemoryStore::new(ident.store, ident.owner, kv_machine::read_applied);
+    copy.bind_cluster(ident.initial)?;
+    let RecoveredLog { hard_state, commit, tail, slot_states, .. } = log.recover(usize::MAX)?;
+    let slot_states = slot_states.into_iter().map(|(index, state)| (index, Some(state))).collect();
+    let write = Write { hard_state, commit: Some(commit), entries: tail.into(), slot_states, ..Write::default() };
+    copy.log().write(&[write])?;
+    let StoredHistory { runs, stamps } = log.history()?.unwrap_or_default();
+    for stamp in stamps {
+        copy.log().write_with_history(&[], &HistoryUpdate { runs: runs.clone(), stamp })?;
+    }
+    Ok(copy)
+}
 
 /// The store of one run of a node. It is its own log.
 #[derive(Clone)]
@@ -27,8 +43,9 @@ pub(crate) struct Disk {
     pub(crate) engine_thread: Handle,
 }
 
-impl LogStore for Disk {
-    fn write(&self, writes: &[Write]) -> Result<(), StoreError> {
+impl Disk {
+    /// Spends the time that a batch with these writes takes.
+    fn spend_on(&self, writes: &[Write]) {
         let costs = self.costs.lock();
         // Most of the engine's time for a write goes into waking threads. So it delays the next step, and not this write.
         let engine_ns = |write: &Write| costs.write_ns + costs.record_ns * write.entries.ranges().count() as u64;
@@ -39,7 +56,24 @@ impl LogStore for Disk {
             spend(costs.sync(writes.iter().map(|write| write.entries.size_bytes() as u64).sum()));
         }
         spend(self.log_delay);
+    }
+}
+
+impl LogStore for Disk {
+    fn write(&self, writes: &[Write]) -> Result<(), StoreError> {
+        self.spend_on(writes);
         self.store.log().write(writes)
+    }
+
+    fn history(&self) -> Result<Option<StoredHistory>, StoreError> {
+        self.store.log().history()
+    }
+
+    fn write_with_history(&self, writes: &[Write], history: &HistoryUpdate) -> Result<(), StoreError> {
+        if !writes.is_empty() || history.runs.is_some() {
+            self.spend_on(writes);
+        }
+        self.store.log().write_with_history(writes, history)
     }
 
     fn base(&self) -> LogId {
@@ -94,14 +128,6 @@ impl Store for Disk {
 }
 
 impl SupervisedStore for Disk {
-    fn peer_starts(&self) -> Result<BTreeMap<NodeId, StoreStart>, StoreError> {
-        self.store.peer_starts()
-    }
-
-    fn save_peer_starts(&self, starts: &BTreeMap<NodeId, StoreStart>) -> Result<(), StoreError> {
-        self.store.save_peer_starts(starts)
-    }
-
     fn mark_outdated(&self) -> Result<(), StoreError> {
         self.store.mark_outdated()
     }

@@ -313,8 +313,8 @@ impl Peers for PeerTransport {
         state.running.contains_key(&node) && works((self.node, node)) && works((node, self.node))
     }
 
-    fn has_users(&self) -> bool {
-        false
+    fn users_version(&self) -> u32 {
+        0
     }
 
     fn http_address_of(&self, node: NodeId) -> Option<String> {

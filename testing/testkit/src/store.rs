@@ -1,8 +1,8 @@
 //! The conformance test for a [`Store`]'s identity. The log and the snapshots have separate tests.
 
-use consensus_api::{InitialCluster, Member, NodeId, SnapshotId, Store, StoreId};
+use consensus_api::{HistoryUpdate, InitialCluster, LogStore, Member, NodeId, SnapshotId, Store, StoreId};
 
-/// Checks that a store keeps its id and its cluster, and counts how often it was opened. `reopen` opens a blank store
+/// Checks that a store keeps its id, its cluster and its log's history, and counts how often it was opened. `reopen` opens a blank store
 /// if its argument is `None`; otherwise it closes the store and opens it again.
 pub fn keeps_its_identity<S: Store>(mut reopen: impl FnMut(Option<S>) -> S) {
     let store = reopen(None);
@@ -18,8 +18,12 @@ pub fn keeps_its_identity<S: Store>(mut reopen: impl FnMut(Option<S>) -> S) {
         assert_eq!(store.bind_cluster(initial.clone()).expect("binds"), initial.cluster_id());
     }
     assert!(store.bind_cluster(InitialCluster::default()).is_err(), "a store never changes its cluster");
+    let history = HistoryUpdate { runs: Some("runs".into()), stamp: "stamp".into() };
+    store.log().write_with_history(&[], &history).expect("writes");
 
     let store = reopen(Some(store));
     let ident = store.ident();
     assert_eq!((ident.cluster, ident.initial, ident.boots), (Some(initial.cluster_id()), initial, 3));
+    let stored = store.log().history().expect("reads").expect("peers need the history to recognise an old copy");
+    assert_eq!((stored.runs, stored.stamps), (history.runs, vec![history.stamp]));
 }

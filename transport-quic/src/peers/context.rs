@@ -8,7 +8,6 @@ use parking_lot::RwLock;
 use quinn::{ClientConfig, Endpoint};
 use tokio::sync::watch;
 
-use super::starts::PeerStarts;
 use super::table::PeerTable;
 use crate::config::{LinkTiming, TransportLimits};
 use crate::counters::Counters;
@@ -46,7 +45,6 @@ pub(crate) struct Context {
     pub(crate) limits: TransportLimits,
     pub(crate) timing: LinkTiming,
     pub(crate) peers: RwLock<PeerTable>,
-    pub(crate) peer_starts: PeerStarts,
     pub(crate) inbox: Inbox,
     pub(crate) crash_hints: CrashHints,
     pub(crate) counters: Arc<Counters>,
@@ -97,7 +95,7 @@ impl Context {
     /// Adds a dialed peer. Only at this point have both sides accepted each other's hello, so this is the only place
     /// that publishes to [`QuicTransport::founders`](crate::QuicTransport::founders).
     pub(crate) fn add_dialed_peer(&self, link: &Link) -> Result<(), HandshakeRejection> {
-        self.peers.write().add_outgoing(self, link)?;
+        self.peers.write().add_outgoing(link)?;
         let Hello { node, store, cluster, address, .. } = link.hello.clone();
         let founder = Founder { store, address, cluster };
         self.founders.send_if_modified(|seen| seen.insert(node, founder.clone()) != Some(founder));

@@ -9,5 +9,4 @@ mod dial;
 mod lanes;
 mod peer;
 pub(crate) mod policy;
-pub(crate) mod starts;
 pub(crate) mod table;

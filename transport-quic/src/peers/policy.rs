@@ -11,8 +11,6 @@
 //! | is not listed, but belongs to the cluster             | unlisted, but rejected if it was removed          |
 //! | is not listed, and has no cluster                     | rejected                                          |
 //!
-//! [`starts`](super::starts) then rejects a store that went back in time.
-//!
 //! Why unlisted peers are accepted: a node with an outdated membership may need to catch up from a leader that has
 //! joined, moved or replaced its disk since. If it rejected that leader or responded to the old address, it would never
 //! learn the new membership. (Ongaro 2014, §4.1: a server accepts entries from a leader that is not in its
@@ -99,8 +97,8 @@ impl PeerPolicy {
         self.known.keys().flat_map(|node| self.addresses_of(*node)).cloned().collect()
     }
 
-    pub(crate) fn mark_has_users(&mut self) {
-        self.local.has_users = true;
+    pub(crate) fn raise_users_version(&mut self, version: u32) {
+        self.local.users_version = self.local.users_version.max(version);
     }
 
     /// Binds this node to a cluster. This cannot be changed.
@@ -221,7 +219,6 @@ mod tests {
             engine: EngineName::new("any"),
             node: NodeId(node),
             store: StoreId(u128::from(node) * 11),
-            boots: 1,
             incarnation: 1,
             address: "127.0.0.1:1".to_owned(),
             service_address: None,
@@ -231,7 +228,7 @@ mod tests {
             cluster: cluster.map(ClusterId),
             members_version: 0,
             versions: crate::cluster_version::ClusterVersions::OF_THIS_BUILD,
-            has_users: false,
+            users_version: 0,
         }
     }
 

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use consensus_api::{ClusterId, Lane, Membership, NodeId};
 
-use super::context::{Context, SharedContext};
+use super::context::SharedContext;
 use super::dial::Callee;
 use super::peer::Peer;
 use super::policy::{DialTarget, PeerPolicy};
@@ -51,10 +51,6 @@ impl PeerTable {
         let nodes: BTreeSet<NodeId> = self.policy.known().keys().chain(self.peers.keys()).copied().collect();
         nodes.into_iter().for_each(|node| self.reconcile(context, node));
         self.close_rejected_links();
-    }
-
-    pub(crate) fn mark_has_users(&mut self) {
-        self.policy.mark_has_users();
     }
 
     fn close_rejected_links(&self) {
@@ -123,12 +119,8 @@ impl PeerTable {
                 return Err(HandshakeRejection::UnknownNode { node });
             }
         }
-        context.peer_starts.check(&link.hello)?;
-        context.peer_starts.record(&link.hello);
         // Messages arrive only over this connection, so the node knows of users before it gets any entry.
-        if link.hello.has_users {
-            self.mark_has_users();
-        }
+        self.policy.raise_users_version(link.hello.users_version);
         let address = || link.connection.remote_address().to_string();
         let peer = self.peers.entry(node).or_insert_with(|| Peer::start(context, node, address()));
         if let Some(earlier) = peer.set_incoming(link.clone()) {
@@ -148,12 +140,10 @@ impl PeerTable {
     }
 
     /// Adds an authenticated connection that this node dialed.
-    pub(crate) fn add_outgoing(&mut self, context: &Context, link: &Link) -> Result<(), HandshakeRejection> {
+    pub(crate) fn add_outgoing(&mut self, link: &Link) -> Result<(), HandshakeRejection> {
         self.policy.check(&link.hello)?;
         let node = link.hello.node;
         let peer = self.peers.get_mut(&node).ok_or(HandshakeRejection::UnknownNode { node })?;
-        context.peer_starts.check(&link.hello)?;
-        context.peer_starts.record(&link.hello);
         peer.set_outgoing(link.clone());
         Ok(())
     }

@@ -59,7 +59,7 @@ async fn a_host_without_a_certificate_is_no_peer() {
     let peer = cluster.dial_without_certificate("127.0.0.1:0", crate::tls::PEER_ALPN).await;
     assert!(within(crate::handshake::exchange(&peer, &super::hostile::hello_of(2))).await.is_err());
     assert_eq!(closed(&peer).await.1, b"a peer needs a node certificate");
-    assert!(!one.peers()[&NodeId(2)].receiving && one.peer_starts().borrow().is_empty());
+    assert!(!one.peers()[&NodeId(2)].receiving && one.founders().borrow().is_empty());
 }
 
 #[tokio::test]

@@ -21,7 +21,6 @@ pub(super) fn hello_of(node: u64) -> Hello {
         engine: EngineName::new("any"),
         node: NodeId(node),
         store: store_of(NodeId(node)),
-        boots: 1,
         incarnation: 1,
         address: String::new(),
         service_address: None,
@@ -31,7 +30,7 @@ pub(super) fn hello_of(node: u64) -> Hello {
         cluster: Some(CLUSTER),
         members_version: 0,
         versions: crate::cluster_version::ClusterVersions::OF_THIS_BUILD,
-        has_users: false,
+        users_version: 0,
     }
 }
 

@@ -18,7 +18,6 @@ use std::collections::BTreeMap;
 use std::net::UdpSocket;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -40,8 +39,6 @@ const CLUSTER: ClusterId = ClusterId(7);
 struct TestCluster {
     authority: Authority,
     addresses: BTreeMap<NodeId, String>,
-    /// Numbers the starts of all nodes.
-    boots: AtomicU64,
 }
 
 impl TestCluster {
@@ -50,11 +47,7 @@ impl TestCluster {
         let sockets: Vec<UdpSocket> =
             (0..nodes).map(|_| UdpSocket::bind("127.0.0.1:0").expect("a free port")).collect();
         let addresses = (1..).map(NodeId).zip(sockets.iter().map(|socket| socket.local_addr().unwrap().to_string()));
-        TestCluster {
-            authority: Authority::generate("test", 1).expect("an authority"),
-            addresses: addresses.collect(),
-            boots: AtomicU64::new(1),
-        }
+        TestCluster { authority: Authority::generate("test", 1).expect("an authority"), addresses: addresses.collect() }
     }
 
     fn tls(&self, node: u64) -> NodeTls {
@@ -67,8 +60,6 @@ impl TestCluster {
         TransportConfig {
             node: NodeId(node),
             store: store_of(NodeId(node)),
-            boots: self.boots.fetch_add(1, Ordering::Relaxed),
-            peer_starts: BTreeMap::new(),
             restored_from: None,
             write_quorum: Default::default(),
             options: Default::default(),

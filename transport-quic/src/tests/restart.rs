@@ -1,11 +1,11 @@
-//! Peers that restart without closing their connections, or with an old copy of their store.
+//! Peers that restart without closing their connections.
 
 use std::time::Duration;
 
 use consensus_api::{NodeId, Transport};
 
-use super::{TestCluster, bind, reach, store_of, until};
-use crate::{HandshakeRejection, QuicTransport, RejectionCause, TransportConfig};
+use super::{TestCluster, bind, reach, until};
+use crate::TransportConfig;
 
 /// An idle timeout that never expires during the test.
 fn never_times_out(cluster: &TestCluster, node: u64) -> TransportConfig {
@@ -63,66 +63,6 @@ async fn a_restarted_peer_that_does_not_know_this_node_is_reached_and_responds()
         assert_eq!(reach(&one, NodeId(2), &two).await.from, NodeId(1));
         assert_eq!(reach(&two, NodeId(1), &one).await.from, NodeId(2));
     }
-}
-
-/// Start number `boots` of node 2.
-async fn start_two(cluster: &TestCluster, boots: u64) -> QuicTransport {
-    let two = cluster.bind(2, |config| config.boots = boots).await;
-    two.set_membership(&cluster.membership());
-    two
-}
-
-async fn assert_rejected(one: &QuicTransport, copy: &QuicTransport, found: u64) {
-    let went_back = HandshakeRejection::StoreWentBack { node: NodeId(2), store: store_of(NodeId(2)), known: 7, found };
-    let cause = RejectionCause::Hello(went_back);
-    let at_one = until(one.rejections(), |all| all.get(&NodeId(2)).is_some_and(|it| it.cause == cause)).await;
-    let at_copy = until(copy.rejections(), |all| all.get(&NodeId(1)).is_some_and(|it| it.cause == cause)).await;
-    assert!(at_copy[&NodeId(1)].by_peer, "{at_copy:?}");
-    assert!(at_one[&NodeId(2)].to_string().contains("join under a new id"), "{at_one:?}");
-}
-
-#[tokio::test]
-async fn an_old_copy_of_a_store_is_rejected_with_a_remedy_at_both_nodes() {
-    let cluster = TestCluster::new(2);
-    let one = cluster.start(1).await;
-    let two = start_two(&cluster, 7).await;
-    assert_eq!(reach(&two, NodeId(1), &one).await.from, NodeId(2));
-    drop(two);
-    // The copy of an earlier start has a lower number, or the same one after it was started itself.
-    for boots in [6, 7] {
-        let copy = start_two(&cluster, boots).await;
-        assert_rejected(&one, &copy, boots).await;
-    }
-    let next = start_two(&cluster, 8).await;
-    assert_eq!(reach(&next, NodeId(1), &one).await.from, NodeId(2));
-}
-
-#[tokio::test]
-async fn a_restarted_node_still_rejects_an_old_copy() {
-    let cluster = TestCluster::new(2);
-    let one = cluster.start(1).await;
-    let two = start_two(&cluster, 7).await;
-    assert_eq!(reach(&two, NodeId(1), &one).await.from, NodeId(2));
-    let known = one.peer_starts().borrow().clone();
-    drop((one, two));
-    let one = cluster.bind(1, |config| config.peer_starts = known.clone()).await;
-    one.set_membership(&cluster.membership());
-    let copy = start_two(&cluster, 6).await;
-    assert_rejected(&one, &copy, 6).await;
-}
-
-/// The documents warn of this limit: nothing that such a peer knows distinguishes the copy from the original.
-#[tokio::test]
-async fn only_a_peer_that_has_seen_the_later_start_rejects_an_old_copy() {
-    let cluster = TestCluster::new(3);
-    let one = cluster.start(1).await;
-    let two = start_two(&cluster, 7).await;
-    assert_eq!(reach(&two, NodeId(1), &one).await.from, NodeId(2));
-    drop(two);
-    let three = cluster.start(3).await;
-    let copy = start_two(&cluster, 7).await;
-    assert_rejected(&one, &copy, 7).await;
-    assert_eq!(reach(&copy, NodeId(3), &three).await.from, NodeId(2));
 }
 
 #[tokio::test]

@@ -9,20 +9,30 @@ use crate::log_summary::LogSummary;
 use crate::message::ReplicaMessage;
 use crate::pending::Response;
 use crate::receiver::{PeerContent, PeerMessage};
-use crate::rollback_check::{self, RollbackMessage};
-use crate::{Divergence, FatalError, clock};
+use crate::transfer_task::TransferTask;
+use crate::{FatalError, clock};
 
 impl<E: Engine> Driver<E> {
     /// Sends the recent hashes, the position and the summary of the log to all members.
     pub(super) fn send_reports(&self) {
         let EngineStatus { membership, commit_index, .. } = self.core.engine().status();
         let report = self.consistency.report(&membership).with_versions(self.shared.formats.own());
-        self.send_to(membership.peers_of(self.node), &ReplicaMessage::AppliedHashes(report));
+        if let Some(stamp) = self.stamp() {
+            self.send_to(membership.peers_of(self.node), &ReplicaMessage::AppliedHashes(stamp, report));
+        }
+        self.send_milestone();
         self.snapshots.report_position(membership.peers_of(self.node).collect());
         let stored = self.shared.counters.stored.try_lock();
         let summary = stored.map(|stored| LogSummary::of(&stored, commit_index, self.engines));
         if let Some(summary) = summary {
             self.send_to(membership.peers_of(self.node), &ReplicaMessage::LogSummary(summary));
+        }
+    }
+
+    pub(super) fn send_milestone(&self) {
+        if let milestone @ 1.. = self.shared.milestones.of(self.node) {
+            let membership = self.shared.status.borrow().engine.membership.clone();
+            self.send_to(membership.peers_of(self.node), &ReplicaMessage::Milestone(milestone));
         }
     }
 
@@ -37,21 +47,27 @@ impl<E: Engine> Driver<E> {
         }
     }
 
-    /// Converts a peer's message to an input if it is for the engine. Returns an error if a member's hashes show that
-    /// this replica has diverged.
+    /// Converts a peer's message to an input if it is for the engine. Returns an error if the message shows that this
+    /// replica has diverged, or runs on an old copy.
     pub(super) fn on_peer_message(
         &mut self,
         message: PeerMessage<E::Message>,
     ) -> Result<Option<Input<E::Message>>, FatalError> {
-        let PeerMessage { from, content } = message;
+        let Some(PeerMessage { from, content, .. }) = self.check_stamp(message) else { return Ok(None) };
         match content {
             PeerContent::Engine(message) => return Ok(Some(Input::Message { from, message })),
             PeerContent::CrashHint => return Ok(Some(Input::CrashHint { peer: from })),
             PeerContent::AppliedHashes(report) => return self.on_hash_report(from, &report),
-            PeerContent::Rollback(message) => {
-                let response = self.rollbacks.on_message(from, message, &self.shared.status.borrow().engine.membership);
-                self.send_rollback_message(from, response.map_err(|rollback| Divergence::of_rollback(rollback, from))?);
+            PeerContent::Greeting(greeting) => self.on_greeting(from, greeting)?,
+            PeerContent::Milestone(milestone) => {
+                let membership = &self.shared.status.borrow().engine.membership;
+                self.shared.milestones.raise(from, milestone, |node| node == self.node || membership.contains(node));
             }
+            PeerContent::SnapshotOffer(offer) if self.may_offer_snapshot(from) => {
+                // If the queue is full, the sender repeats its offer.
+                let _ = self.snapshots.tasks.try_send(TransferTask::Message { from, message: *offer });
+            }
+            PeerContent::SnapshotOffer(_) => {}
             PeerContent::EarlyReply(message) => self.on_early_reply(from, message),
             PeerContent::LogSummary(summary) => {
                 let membership = self.shared.status.borrow().engine.membership.clone();
@@ -78,14 +94,7 @@ impl<E: Engine> Driver<E> {
         self.shared.versions.on_report(from, report.version, &membership, clock::now());
         self.shared.formats.on_report(from, format, &membership, clock::now());
         self.record_lag(from, &report.hashes);
-        if version >= rollback_check::PEER_VERSION_MIN {
-            self.send_rollback_message(from, self.rollbacks.report(self.core.applied()));
-        }
         Ok(Some(Input::PeerVersion { peer: from, version }))
-    }
-
-    fn send_rollback_message(&self, to: NodeId, message: Option<RollbackMessage>) {
-        message.into_iter().for_each(|message| self.send_to([to], &ReplicaMessage::Rollback(message)));
     }
 
     /// Remembers a node's request for its own reply, or completes a request of this node with a member's reply.

@@ -8,6 +8,7 @@ use kv_api::{NAME_BYTES_MAX, Scope, Secret, ShownName};
 use kv_machine::{AuthChange, AuthState, Grant, PasswordHash, User, UserRole};
 use runtime::time::Instant;
 
+use super::confirmation::{replaces_token, takes_access_away};
 use super::permissions::{Enforcement, is_cluster_admin};
 use super::principal::{ADMIN, new_token, token_hash};
 use super::{ATTEMPTS_MAX, Auth, Need, Permissions, Principal};
@@ -60,7 +61,8 @@ impl Auth {
     /// for hashing a new password.
     ///
     /// # Errors
-    /// [`Error::Auth`] if the change is denied or invalid, or the error of the log.
+    /// [`Error::Auth`] if the change is denied or invalid, or the error of the log. The code is `UnknownOutcome` if the
+    /// change takes access away and is applied, but a member has not confirmed it.
     pub async fn change(
         &self,
         principal: &Principal,
@@ -109,7 +111,15 @@ impl Auth {
             // Skip a change that has no effect. In particular, disabling authentication that was never enabled must not
             // mark the cluster as one that has users.
             if change == AuthChange::SetEnabled(state.is_enabled) {
+                // Enabling it again tells an admin whether all members enforce the users by now.
+                if state.is_enabled {
+                    self.wait_for_members(state.version, left()).await?;
+                }
                 return Ok(state.version);
+            }
+            let needs_members = takes_access_away(&state, &state.after(change.clone()));
+            if needs_members && replaces_token(&state, &change) {
+                self.check_members_are_connected()?;
             }
             let entry = state.encode_change(&change);
             let root = state.users.get(ROOT_USER).filter(|root| is_cluster_admin(&state, root));
@@ -117,6 +127,9 @@ impl Auth {
                 check_lock_out(principal, &state, change)?;
             }
             if self.backend.propose(0, entry, left()).await?.is_some() {
+                if needs_members {
+                    self.wait_for_members(state.version + 1, left()).await?;
+                }
                 return Ok(state.version + 1);
             }
         }

@@ -48,6 +48,8 @@ pub(super) enum Enforcement {
     Roles,
     /// The node is still receiving the users, so only built-in admins can be authorized.
     UsersUnknown,
+    /// The node knows that a later version of the users exists, which may deny even the status.
+    UsersOutdated,
 }
 
 /// What a principal may do at one version of the users.
@@ -79,6 +81,7 @@ impl Permissions {
     /// received the users yet.
     pub fn check(&self, need: Need<'_>) -> Result<(), AuthError> {
         let enforcement = match need {
+            _ if self.enforcement == Enforcement::UsersOutdated => self.enforcement,
             // An operator must be able to read the status of a node that has not caught up.
             Need::User if self.state.is_enabled => Enforcement::Roles,
             Need::User => Enforcement::Off,
@@ -86,7 +89,7 @@ impl Permissions {
         };
         match (&self.subject, enforcement) {
             (Ok(Subject::BuiltInAdmin), _) => Ok(()),
-            (_, Enforcement::UsersUnknown) => Err(AuthError::UsersUnknown),
+            (_, Enforcement::UsersUnknown | Enforcement::UsersOutdated) => Err(AuthError::UsersUnknown),
             _ if !self.state.is_enabled && !self.is_trusted => Err(AuthError::CertificateNeeded),
             (Err(error @ AuthError::WrongCredentials), _) | (Err(error), Enforcement::Roles) => Err(error.clone()),
             (_, Enforcement::Off) => Ok(()),

@@ -61,7 +61,12 @@ impl From<AdminError> for Status {
 
 impl From<kv_core::Error> for AdminError {
     fn from(error: kv_core::Error) -> AdminError {
-        if matches!(error, kv_core::Error::Auth(_) | kv_core::Error::Mvcc(_)) {
+        if matches!(
+            error,
+            kv_core::Error::Auth(_)
+                | kv_core::Error::Mvcc(_)
+                | kv_core::Error::Unknown(kv_core::Unknown::Unconfirmed(_))
+        ) {
             return Error::from(error).into();
         }
         match error.code() {

@@ -13,7 +13,7 @@
 //! | 409 | `learner_lags` | a learner has not caught up yet, so it cannot vote; it keeps catching up (\*) |
 //! | 409 | `id_in_use` | the node id belongs to another data directory, or has voted with one |
 //! | 409 | `no_live_majority` | no quorum of the new voters responds (\*) |
-//! | 409 | `member_not_ready` | a member is not ready for a switch of engines, or for the first user |
+//! | 409 | `member_not_ready` | a member is not ready for a switch of engines, or for the replacement of a token |
 //! | 409 | `auth_conflict` | a change of the users would reuse a name, exceed a limit or lock out the admins |
 //! | 410 | `compacted` | a watch from a revision whose changes are gone; `first_revision` is the first available one |
 //! | 410 | `other_cluster` | the position of a watch belongs to another cluster |

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use consensus_api::{InitialCluster, NodeId, StoreIdent};
 use transport_quic::{Founder, HandshakeRejection, QuicTransport, Rejection, RejectionCause};
 
-use super::{old_cluster, outdated_store};
+use super::old_cluster;
 use crate::node::error::StartError;
 use crate::node::settings::Settings;
 use crate::node::store::SupervisedStore;
@@ -32,7 +32,7 @@ pub(in crate::node) async fn wait_for_founders(
     let mut logged = Vec::new();
     loop {
         let rejected = rejections.borrow_and_update().clone();
-        check_rejections(settings, store, &rejected)?;
+        check_rejections(&store.ident(), &rejected)?;
         let heard = handshakes.borrow_and_update().clone();
         let missing: Vec<u64> =
             settings.peers.keys().filter(|peer| !heard.contains_key(peer)).map(|peer| peer.0).collect();
@@ -54,18 +54,8 @@ pub(in crate::node) async fn wait_for_founders(
     }
 }
 
-/// Fails if a peer knows this node by an earlier store, or by a later start of this store.
-fn check_rejections(
-    settings: &Settings,
-    store: &impl SupervisedStore,
-    rejections: &BTreeMap<NodeId, Rejection>,
-) -> Result<(), StartError> {
-    let ident = store.ident();
-    let mut of_founders = settings.peers.keys().filter_map(|peer| rejections.get(peer));
-    if let Some(cause) = of_founders.find_map(|rejection| outdated_store::as_outdated(&ident, rejection)) {
-        store.mark_outdated().map_err(StartError::store)?;
-        return Err(StartError::Outdated(cause));
-    }
+/// Fails if a peer knows this node by an earlier store.
+fn check_rejections(ident: &StoreIdent, rejections: &BTreeMap<NodeId, Rejection>) -> Result<(), StartError> {
     for rejection in rejections.values().filter(|rejection| rejection.by_peer) {
         if let RejectionCause::Hello(HandshakeRejection::DiskReplaced { node, known, found }) = rejection.cause
             && (node, found) == (ident.owner.node, ident.store)

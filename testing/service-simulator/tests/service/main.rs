@@ -24,11 +24,13 @@ mod hedging;
 mod leases;
 mod locks;
 mod members;
+mod old_copies;
 mod quorums;
 mod regions;
 mod seeds;
 mod slow_disks;
 mod slow_leader;
+mod users;
 mod watches;
 
 use std::time::Duration;

@@ -358,7 +358,7 @@ async fn a_lagging_node_decides_by_the_current_users() {
 #[tokio::test]
 async fn a_joining_or_restarted_node_is_not_open_before_it_has_caught_up() {
     let joining = HttpFixture::new();
-    joining.log.has_users.store(true, Ordering::Relaxed);
+    joining.log.users_version.store(1, Ordering::Relaxed);
     let log = FakeLog::alone();
     log.change_users(&AuthChange::SetEnabled(false));
     let restarted = HttpFixture::over(log, |_| {});
@@ -375,12 +375,45 @@ async fn a_joining_or_restarted_node_is_not_open_before_it_has_caught_up() {
 
 #[tokio::test]
 async fn only_users_close_a_node_that_has_not_caught_up() {
-    for (has_users, expected) in [(false, 200), (true, 503)] {
+    for (version, expected) in [(0, 200), (1, 503)] {
         let node = HttpFixture::new();
-        node.log.has_users.store(has_users, Ordering::Relaxed);
+        node.log.users_version.store(version, Ordering::Relaxed);
         node.change_status(|status| status.engine.leader = None);
         assert_eq!(node.anonymous().status("GET /v1/kv?consistency=stale").await, expected);
     }
+}
+
+#[tokio::test]
+async fn a_node_that_knows_of_later_users_serves_nobody_by_its_own() {
+    let node = HttpFixture::new();
+    let token = node.enable_auth().await.1;
+    let (restarted, version) = (HttpFixture::over(node.log.clone(), |_| {}), node.log.kv.auth().version);
+    restarted.change_status(|status| status.engine.leader = None);
+    for (known, expected) in [(version, 200), (version + 1, 503)] {
+        restarted.log.users_version.store(known, Ordering::Relaxed);
+        for line in ["GET /v1/kv?consistency=stale", "GET /v1/status"] {
+            assert_eq!(User(&restarted, token.clone()).status(line).await, expected, "{line}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_change_that_takes_access_away_waits_for_every_member() {
+    let node = HttpFixture::new();
+    let root = node.enable_auth().await;
+    node.log.unconfirmed.lock().insert(NodeId(1));
+    root.add("ada", &[("read", "a"), ("write", "a")]).await;
+    root.change(json!({"action": "create_token", "user": "ada", "label": "b"})).await.ok();
+    root.change_role("revoke", "ada", "write", "a").await.is_error(504, ErrorCode::UnknownOutcome);
+    for request in [
+        json!({"action": "create_token", "user": "ada", "label": "b"}),
+        json!({"action": "revoke_token", "user": "ada", "label": "a"}),
+        json!({"action": "remove_user", "user": "ada"}),
+        json!({"action": "enable"}),
+    ] {
+        root.change(request).await.is_error(504, ErrorCode::UnknownOutcome);
+    }
+    root.change(json!({"action": "disable"})).await.ok();
 }
 
 #[tokio::test]
