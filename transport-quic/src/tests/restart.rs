@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use consensus_api::{NodeId, Transport};
 
-use super::{TestCluster, bind, reach, until};
+use super::{TestCluster, bind, reach};
 use crate::TransportConfig;
 
 /// An idle timeout that never expires during the test.
