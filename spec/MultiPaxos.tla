@@ -2,8 +2,8 @@
 (* The engine in `engine-multipaxos`: Multi-Paxos (Lamport, "Paxos Made Simple", 2001; a bare    *)
 (* section number refers to this paper) with crashes that lose unsynced writes, promises as      *)
 (* ranges, slots that promises show to be chosen, flexible write quorums, membership changes,    *)
-(* catch-up, snapshots, ReadIndex, quorum reads and direct acknowledgements. The other options   *)
-(* have their default values.                                                                    *)
+(* catch-up, snapshots, ReadIndex, quorum reads, direct acknowledgements, and Zab's step that    *)
+(* establishes a new leader. The other options have their default values.                        *)
 (*                                                                                               *)
 (* Left out are the clocks of leases, engine switches and replaced disks. So is whatever only    *)
 (* decides when a step is taken: timers, pre-vote, Nack, leadership transfer, flow control, the  *)
@@ -57,13 +57,19 @@ RangeThrough(log, last) ==
         gap == Max((0..last) \ {e.slot : e \in {f \in log : f.ballot = ballot}})
     IN {[slot |-> i, ballot |-> ballot] : i \in (gap + 1)..last}
 
+\* The fact that no lower ballot than `ballot` has a value chosen from slot `first` on.
+NewLeader(ballot, first) == [ballot |-> ballot, first |-> first]
+PassesOver(fact, e) == e.slot >= fact.first /\ e.ballot < fact.ballot
+
 (* ---- The state `s` of one node (lib.rs, role.rs) -------------------------------------------- *)
 Follower(s) ==
     [s EXCEPT !.role = "follower", !.promises = {}, !.inherited = {}, !.prepared = 0,
-              !.accepts = {}, !.round = 0, !.reads = {}, !.confirms = {}]
+              !.accepts = {}, !.round = 0, !.reads = {}, !.confirms = {},
+              !.storedBy = {}, !.established = FALSE]
 
 Blank ==
     [ballot |-> 0,          \* The promise, which holds for all slots.
+     newLeader |-> NewLeader(0, 0),     \* The last fact that the node has stored.
      log |-> {},            \* The entries above the snapshot.
      snapshot |-> <<>>,     \* The values of the compacted slots. It is durable.
      committed |-> <<>>,    \* The values that the node knows to be chosen, from slot 1 on.
@@ -78,6 +84,8 @@ Blank ==
      promises |-> {},       \* The pages of the promises for its ballot.
      inherited |-> {},      \* The entries whose values the leader must propose again.
      prepared |-> 0,        \* The version of the last configuration that has promised.
+     storedBy |-> {},       \* The nodes that have stored the leader's fact,
+     established |-> FALSE, \* and whether they have been a write quorum.
      accepts |-> {},        \* <<slot, node>> for each acceptance of an open slot.
      round |-> 0,           \* The leader's last read round.
      reads |-> {},          \* The reads that wait for a round: [read, index, raised, round].
@@ -118,9 +126,9 @@ ApplyChange(s, c) ==
                  !.effectiveFrom = ChosenThrough(s) + (IF isImmediate THEN 1 ELSE Window),
                  !.prepared = IF keepsPromises THEN c.version ELSE @]
 
-\* Records that `value` is chosen in the next slot. Two leaders may each get a change to the same
-\* version chosen; the second change is void. When another configuration takes effect, waiting
-\* reads start again: its voters may not have heard of the leader that replaced this one.
+\* Records that `value` is chosen in the next slot. A change that does not follow the latest
+\* version is void, which only a log of version 0.2 can show. When another configuration takes effect,
+\* waiting reads start again: its voters may not have heard of the leader that replaced this one.
 Choose(s, value) ==
     LET longer == [s EXCEPT !.committed = Append(@, value),
                             !.accepts = {a \in @ : a[1] > ChosenThrough(s) + 1}]
@@ -137,8 +145,9 @@ Become(n, t) ==
 \* its last write is synced.
 Output(n, state, now, durable) ==
     \E t \in {state} :     \* Unlike LET, this makes both checkers evaluate `state` only once.
-    LET image == [ballot |-> t.ballot, log |-> t.log]
-        queue == IF t.ballot = node[n].ballot /\ t.log \subseteq node[n].log THEN writes[n]
+    LET image == [ballot |-> t.ballot, newLeader |-> t.newLeader, log |-> t.log]
+        queue == IF /\ t.ballot = node[n].ballot /\ t.newLeader = node[n].newLeader
+                    /\ t.log \subseteq node[n].log THEN writes[n]
                  ELSE Append(writes[n], [image |-> image, held |-> {}])
     IN /\ Become(n, t)
        /\ net' = net \cup now \cup (IF queue = <<>> THEN durable ELSE {})
@@ -157,7 +166,7 @@ Promise(n, s, first, next) ==
     LET ranges == RangeThrough(s.log, ChosenThrough(s)) \cup Ranges(OpenEntries(s))
     IN [type |-> "Promise", from |-> n, ballot |-> s.ballot, first |-> first, next |-> next,
         accepted |-> {r \in ranges : Covers([first |-> first, next |-> next], r.slot)},
-        chosenThrough |-> ChosenThrough(s)]
+        chosenThrough |-> ChosenThrough(s), newLeader |-> s.newLeader]
 Senders(messages) == {m.from : m \in messages}
 
 \* election.rs. The Prepare waits for the disk, so that no restart can use the ballot again.
@@ -216,13 +225,18 @@ Available(s, first) ==
 \* will propose the values of `entries` again. In each slot, a quorum must report no ballot above
 \* the entry's, or no ballot at all if there is no entry (P2c). Any quorum will do, so `select`
 \* may skip a value that is not in memory. An acceptor may have compacted the slots that it knows
-\* to be chosen, so its promise counts only once the proposer has caught up.
+\* to be chosen, so its promise counts only once the proposer has caught up. A value that a leader
+\* has passed over counts as not accepted, and an acceptor that knows of that does not allow it.
 Inherit(n, first, configs, entries) ==
     LET s == node[n]
         pages == {p \in s.promises : p.chosenThrough < first}
         last == Max({first} \cup UNION {{p.first, p.next, LastSlot(p.accepted)} : p \in pages})
-        Allowing(i) ==
-            {p \in pages : Covers(p, i) /\ BallotAt(p.accepted, i) <= BallotAt(entries, i)}
+        IsVoid(e) == \E p \in s.promises : PassesOver(p.newLeader, e)
+        Allows(p, i) ==
+            IF At(entries, i) = {} THEN \A e \in At(p.accepted, i) : IsVoid(e)
+            ELSE /\ BallotAt(p.accepted, i) <= BallotAt(entries, i)
+                 /\ \A e \in At(entries, i) : ~PassesOver(p.newLeader, e)
+        Allowing(i) == {p \in pages : Covers(p, i) /\ Allows(p, i)}
         kept == {e \in s.inherited : At(entries, e.slot) = {}}
     IN /\ entries \subseteq Available(s, first)
        /\ \A i \in first..(last + 1), c \in configs : IsElectionQuorum(Senders(Allowing(i)), c)
@@ -268,18 +282,20 @@ ReproposeOpenSlots(n) ==
 MayPropose(s) == s.role = "leader" /\ NextSlot(s) > InheritedThrough(s)
 
 \* queued_proposals.rs
-ProposeOrQueue(n, c) == MayPropose(node[n]) /\ ProposeNext(n, [Noop EXCEPT !.command = c])
+MayIntroduce(s) == MayPropose(s) /\ s.established
+ProposeOrQueue(n, c) == MayIntroduce(node[n]) /\ ProposeNext(n, [Noop EXCEPT !.command = c])
 
 \* membership.rs. No-ops fill the window of a change, even before the change is chosen.
 ProposeNoops(n) == MayPropose(node[n]) /\ ProposeNext(n, Noop)
 
 \* `check_changeable` in membership.rs. A change begins only when the previous change is in force,
 \* so two configurations decide all slots for which a leader may propose.
+HasStableConfig(s) ==
+    /\ ~IsPreparing(s) /\ CurrentConfig(s) = s.latest
+    /\ \A e \in OpenEntries(s) : e.ballot = s.ballot => e.value.version = 0
 ChangeMembership(n, voters) ==
     LET s == node[n] IN
-    /\ MayPropose(s) /\ ChosenThrough(s) = InheritedThrough(s) /\ ~IsPreparing(s)
-    /\ CurrentConfig(s) = s.latest
-    /\ \A e \in OpenEntries(s) : e.ballot = s.ballot => e.value.version = 0
+    /\ MayIntroduce(s) /\ ChosenThrough(s) = InheritedThrough(s) /\ HasStableConfig(s)
     /\ ProposeNext(n, Config(s.latest.version + 1, voters))
 
 \* replication.rs. The leader may send its proposals at any time, with its current commit index.
@@ -347,6 +363,40 @@ OnHeartbeat(n, m) ==
        IN Step(n, [s EXCEPT !.chosenRanges = Above(@ \cup m.chosenRange, ChosenThrough(s))],
                IF m.round > 0 THEN {reply} ELSE {}, {})
 
+(* ---- Establishing a leader (new_leader.rs) -------------------------------------------------- *)
+\* A node also removes the values at the end of its log that the fact passes over.
+StoreNewLeader(s, fact) ==
+    LET last == Max({ChosenThrough(s), LastSlot({e \in s.log : ~PassesOver(fact, e)})})
+    IN IF s.newLeader = fact THEN s ELSE [s EXCEPT !.newLeader = fact, !.log = @ \ Above(@, last)]
+
+\* While a change is in progress, voters that have not promised may hold chosen values.
+AnnounceLeader(n) ==
+    LET s == node[n]
+        isStored == s.newLeader.ballot = s.ballot
+        fact == IF isStored THEN s.newLeader ELSE NewLeader(s.ballot, NextSlot(s))
+    IN /\ s.role = "leader" /\ (isStored \/ (MayPropose(s) /\ HasStableConfig(s)))
+       /\ Step(n, StoreNewLeader(s, fact),
+               {[type |-> "NewLeader", ballot |-> fact.ballot, first |-> fact.first]}, {})
+
+\* `acknowledge_new_leader`. The fact replaces the previous fact, which may pass over values in the
+\* slots before `first`. So the node must first have accepted the leader's values there.
+OnNewLeader(n, m) ==
+    /\ m.type = "NewLeader" /\ IsFromLeader(n, m)
+    /\ LET s == AcceptLeader(node[n], m.ballot, 0)
+           fact == NewLeader(m.ballot, m.first)
+           ack == {[type |-> "NewLeaderAck", from |-> n, ballot |-> m.ballot]}
+           open == (Max({ChosenThrough(s), s.leaderChosen}) + 1)..(m.first - 1)
+       IN /\ \A i \in open : BallotAt(s.log, i) = m.ballot
+          /\ Step(n, StoreNewLeader(s, fact), IF disk[n].newLeader = fact THEN ack ELSE {}, ack)
+
+CountNewLeader(s, n) ==
+    IF s.established \/ IsWriteQuorum(s.storedBy \cup {n}, CurrentConfig(s))
+    THEN [s EXCEPT !.storedBy = {}, !.established = TRUE] ELSE [s EXCEPT !.storedBy = @ \cup {n}]
+
+OnNewLeaderAck(n, m) ==
+    /\ m.type = "NewLeaderAck" /\ m.ballot = node[n].ballot /\ node[n].role = "leader"
+    /\ Step(n, CountNewLeader(node[n], m.from), {}, {})
+
 (* ---- Direct acknowledgements (section 2.3, extensions/direct_acks.rs) ----------------------- *)
 \* The slots in which node n holds a value of this ballot. Only the leader commits a change.
 Countable(n, ballot) ==
@@ -379,10 +429,11 @@ OnPersisted(n, count) ==
            image == writes[n][count].image
            own == {e \in Above(image.log, ChosenThrough(s)) : e.ballot = s.ballot}
            promise == Promise(n, s, ChosenThrough(s) + 1, None)
+           t == IF image.newLeader.ballot = s.ballot THEN CountNewLeader(s, n) ELSE s
        IN /\ disk' = [disk EXCEPT ![n] = image]
           /\ Become(n,
                 IF s.role = "follower" \/ image.ballot # s.ballot THEN s
-                ELSE [s EXCEPT !.accepts = @ \cup {<<e.slot, n>> : e \in own},
+                ELSE [t EXCEPT !.accepts = @ \cup {<<e.slot, n>> : e \in own},
                                !.promises = IF n \in Senders(@) THEN @ ELSE @ \cup {promise}])
     /\ net' = net \cup UNION {writes[n][i].held : i \in 1..count}
     /\ writes' = [writes EXCEPT ![n] = SubSeq(@, count + 1, Len(@))]
@@ -402,7 +453,8 @@ ChooseThrough(s, slot) == IF ChosenThrough(s) < slot THEN ChooseThrough(ChooseNe
 Recover(n, commit) ==
     /\ commit \in Len(node[n].snapshot)..ChosenThrough(node[n])
     /\ {e \in node[n].log : e.slot <= commit} \subseteq disk[n].log
-    /\ LET stored == [Blank EXCEPT !.ballot = disk[n].ballot, !.log = disk[n].log]
+    /\ LET stored == [Blank EXCEPT !.ballot = disk[n].ballot, !.log = disk[n].log,
+                                   !.newLeader = disk[n].newLeader]
        IN Become(n, ChooseThrough(Install(stored, node[n].snapshot), commit))
     /\ writes' = [writes EXCEPT ![n] = <<>>]
     /\ UNCHANGED <<disk, net, proposed, readFloor, readResult>>
@@ -444,8 +496,9 @@ OnSnapshotInstalled(n, m) ==
 \* All modes end with a ReadState. It has the protocol's index, and the index to which direct
 \* acknowledgements have raised it. Any node that has committed the latter may serve the read.
 IsWaiting(r) == readFloor[r] # None /\ readResult[r] = None
-ReadState(r, index, raised) ==
-    [type |-> "ReadState", read |-> r, index |-> index, raised |-> raised]
+\* The ballot is that of the leader which has found the index, or zero.
+ReadState(r, ballot, index, raised) ==
+    [type |-> "ReadState", read |-> r, ballot |-> ballot, index |-> index, raised |-> raised]
 
 BeginRead(r) ==
     /\ readFloor[r] = None /\ readFloor' = [readFloor EXCEPT ![r] = Len(chosen)]
@@ -470,9 +523,9 @@ OnReadIndex(n, r) ==
 \* clocks, so it assumes what a valid lease guarantees: no later leader has committed anything.
 OnLeaseRead(n, r) ==
     LET s == node[n] IN
-    /\ IsWaiting(r) /\ MayRead(s) /\ ReadIndex(s) = ChosenThrough(s)
+    /\ IsWaiting(r) /\ MayRead(s) /\ s.established /\ ReadIndex(s) = ChosenThrough(s)
     /\ RaisedReadIndex(n) >= readFloor[r]   \* The assumption.
-    /\ Step(n, s, {ReadState(r, ChosenThrough(s), RaisedReadIndex(n))}, {})
+    /\ Step(n, s, {ReadState(r, s.ballot, ChosenThrough(s), RaisedReadIndex(n))}, {})
 
 OnHeartbeatReply(n, m) ==               \* replication.rs
     /\ m.type = "HeartbeatReply" /\ m.ballot = node[n].ballot /\ node[n].role = "leader"
@@ -482,10 +535,10 @@ OnHeartbeatReply(n, m) ==               \* replication.rs
 \* reads.rs of engine-core. A write quorum suffices, because it intersects every election quorum.
 TakeConfirmed(n, r) ==
     LET s == node[n] IN \E w \in s.reads :
-        /\ w.read = r /\ w.round <= s.round
+        /\ w.read = r /\ w.round <= s.round /\ s.established
         /\ IsWriteQuorum({n} \cup {c[2] : c \in {d \in s.confirms : d[1] >= w.round}},
                          CurrentConfig(s))
-        /\ Step(n, [s EXCEPT !.reads = @ \ {w}], {ReadState(w.read, w.index, w.raised)}, {})
+        /\ Step(n, [s EXCEPT !.reads = @ \ {w}], {ReadState(r, s.ballot, w.index, w.raised)}, {})
 
 \* Quorum reads (extensions/quorum_reads.rs; Charapko, Ailijiang & Demirbas, 2019). An acceptor
 \* reports what it has accepted, since it may not know yet that this is chosen. A query names its
@@ -512,7 +565,7 @@ ApplyReports(n, r, v) ==
         reports == {m \in s.reports : m.read = r}
     IN /\ v >= ChosenThrough(s) /\ v + 1 <= ConfigKnownThrough(s)
        /\ IsElectionQuorum(Senders({m \in reports : m.last <= v}), ConfigAt(s, v + 1))
-       /\ Step(n, [s EXCEPT !.reports = @ \ reports], {ReadState(r, v, v)}, {})
+       /\ Step(n, [s EXCEPT !.reports = @ \ reports], {ReadState(r, 0, v, v)}, {})
 
 FinishRead(n, m) ==
     /\ m.type = "ReadState" /\ IsWaiting(m.read) /\ ChosenThrough(node[n]) >= m.raised
@@ -522,7 +575,7 @@ FinishRead(n, m) ==
 (* ---- The specification and its properties --------------------------------------------------- *)
 Init ==
     /\ node = [n \in Node |-> Blank] /\ writes = [n \in Node |-> <<>>]
-    /\ disk = [n \in Node |-> [ballot |-> 0, log |-> {}]]
+    /\ disk = [n \in Node |-> [ballot |-> 0, newLeader |-> NewLeader(0, 0), log |-> {}]]
     /\ net = {} /\ proposed = {} /\ chosen = <<>>
     /\ readFloor = [r \in Read |-> None] /\ readResult = [r \in Read |-> None]
 
@@ -530,7 +583,7 @@ Next ==
     \/ \E r \in Read : BeginRead(r)
     \/ \E n \in Node :
         \/ ChooseKnownToAcceptors(n) \/ ChooseAcceptedByQuorum(n) \/ BecomeFollower(n)
-        \/ ReproposeOpenSlots(n) \/ ProposeNoops(n) \/ SendAcceptQuery(n)
+        \/ ReproposeOpenSlots(n) \/ ProposeNoops(n) \/ SendAcceptQuery(n) \/ AnnounceLeader(n)
         \/ AdvanceChosen(n) \/ FollowLeaderCommit(n) \/ OnStored(n, AcksIn(net))
         \/ \E runs \in SUBSET [ballot : Nat, first : Nat, last : Nat] : AcknowledgeWrite(n, runs)
         \/ \E entries \in SUBSET Available(node[n], 1) :
@@ -547,6 +600,7 @@ Next ==
         \/ \E m \in net : \/ \E next \in Nat \cup {None} : OnPrepare(n, m, next)
                           \/ OnPromise(n, m) \/ OnAccept(n, m) \/ DropAccept(n, m)
                           \/ OnAcceptQuery(n, m) \/ OnAccepted(n, m)
+                          \/ OnNewLeader(n, m) \/ OnNewLeaderAck(n, m)
                           \/ OnHeartbeat(n, m) \/ OnHeartbeatReply(n, m)
                           \/ OnLearned(n, m) \/ CollectValue(n, m) \/ OnSnapshotInstalled(n, m)
                           \/ OnReadQuery(n, m) \/ OnReadReport(n, m) \/ FinishRead(n, m)
@@ -558,6 +612,17 @@ Refines == Log!Init /\ [][Log!Next]_vars
 OneValuePerBallot ==
     LET entries == {m.entry : m \in {a \in net : a.type = "Accept"}}
     IN Cardinality(Ranges(entries)) = Cardinality(entries)
+
+\* A leader serves a client when a value that it has introduced is chosen, and when it answers a read.
+PassedOverNeverChosen ==
+    LET accepts == {m.entry : m \in {a \in net : a.type = "Accept"}}
+        Ballots(i) == {e.ballot : e \in {f \in At(accepts, i) : f.value = chosen[i]}}
+        origin == [i \in {j \in 1..Len(chosen) : chosen[j] # Noop} |->
+                    CHOOSE b \in Ballots(i) : \A other \in Ballots(i) : b <= other]
+    IN Log!PassedOverNeverChosen(
+        {[ballot |-> origin[i], index |-> i] : i \in DOMAIN origin}
+            \cup {[ballot |-> m.ballot, index |-> m.index] : m \in {r \in net : r.type = "ReadState"}},
+        origin)
 
 \* What `validate` in recovery.rs demands of a disk.
 DisksAreValid == \A n \in Node : \A e \in disk[n].log : e.ballot <= disk[n].ballot

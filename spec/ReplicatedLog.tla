@@ -70,4 +70,12 @@ Next ==
     \/ \E r \in Read : BeginRead(r) \/ \E n \in Node : FinishRead(r, n)
 
 Spec == Init /\ [][Next]_vars
+
+(* A write that a new leader has passed over never takes effect: once the    *)
+(* leader of a ballot has served a client at some index, no later entry      *)
+(* comes from an earlier leader. `served` is a set of [ballot, index].       *)
+(* `origin` maps each index of `chosen`, except those of no-ops, to the      *)
+(* ballot in which the entry was first proposed.                             *)
+PassedOverNeverChosen(served, origin) ==
+    \A s \in served : \A i \in DOMAIN origin : i > s.index => origin[i] >= s.ballot
 =============================================================================

@@ -20,13 +20,16 @@ Do(action, n, x) == <<<<action, n, x>>>>
 Ask(b, voter) == Do("OnPrepare", voter, b) \o Do("OnPromise", Owner(b), b)
 Start(b) == Do("Campaign", Owner(b), b \div 10)
 Elect(b, voter) == Start(b) \o Ask(b, voter) \o Do("BecomeLeader", Owner(b), 0)
+Announce(b) == Do("AnnounceLeader", Owner(b), 0)
+Establish(b, voter) == Announce(b) \o Do("OnNewLeader", voter, b) \o Do("OnNewLeaderAck", Owner(b), b)
+Lead(b, voter) == Elect(b, voter) \o Establish(b, voter)
 Submit(b, command) == Do("ProposeOrQueue", Owner(b), command)
 Copy(b, voter) == Do("OnAccept", voter, b)
 Count(b) == Do("OnAccepted", Owner(b), b)
 
 \* Leader 1.1 proposes that node 4 be the only voter from slot 3 on. Node 2 accepts slots 1 and 2.
 ProposeMove ==
-    Elect(11, 2) \o Do("ChangeMembership", 1, {4}) \o Copy(11, 2)
+    Lead(11, 2) \o Do("ChangeMembership", 1, {4}) \o Copy(11, 2)
         \o Do("ProposeNoops", 1, 0) \o Copy(11, 2)
 
 \* Leader 1.1 completes that change, and commits a command in slot 3 with node 4.
@@ -47,18 +50,18 @@ Competition ==
      links |-> {{1, 2}, {1, 3}, {2, 3}}, slow |-> {}]
 
 AcceptorCrash ==
-    [script |-> Elect(11, 2) \o Submit(11, 1),
+    [script |-> Lead(11, 2) \o Submit(11, 1),
      choices |-> {<<"Campaign", 3, 2>>, <<"ProposeOrQueue", 3, 2>>, <<"Recover", 2, 0>>,
                   <<"SendLearned", 2, 1>>},
      links |-> {{1, 2}, {2, 3}}, slow |-> {2}]
 
 LeaderCrash ==
-    [script |-> Elect(11, 2),
+    [script |-> Lead(11, 2),
      choices |-> {<<"ProposeOrQueue", 1, 1>>, <<"Recover", 1, 0>>, <<"Campaign", 3, 2>>,
                   <<"ProposeOrQueue", 3, 2>>},
      links |-> {{1, 2}, {1, 3}}, slow |-> {1}]
 
-Rivals == Elect(11, 2) \o Submit(11, 1) \o Elect(22, 3) \o Submit(22, 2)
+Rivals == Lead(11, 2) \o Submit(11, 1) \o Lead(22, 3) \o Submit(22, 2)
 
 Ballots ==
     [script |-> Rivals \o Do("BecomeFollower", 1, 0) \o Start(31),
@@ -71,14 +74,14 @@ OutdatedValue ==
      links |-> {{1, 2}, {2, 3}}, slow |-> {}]
 
 Holes ==
-    [script |-> Elect(11, 2) \o Submit(11, 1) \o Submit(11, 2),
+    [script |-> Lead(11, 2) \o Submit(11, 1) \o Submit(11, 2),
      choices |-> {<<"Campaign", 3, 2>>, <<"SendLearned", 2, 1>>, <<"SendLearned", 2, 2>>,
                   <<"ProposeOrQueue", 3, 3>>},
      links |-> {{1, 2}, {2, 3}}, slow |-> {}]
 
 \* Two commands are chosen. Candidate 2.3 has the first page of the promise of node 2.
 Pages ==
-    [script |-> Elect(11, 2) \o Submit(11, 1) \o Copy(11, 2) \o Submit(11, 2) \o Copy(11, 2)
+    [script |-> Lead(11, 2) \o Submit(11, 1) \o Copy(11, 2) \o Submit(11, 2) \o Copy(11, 2)
                     \o Count(11) \o Count(11) \o Start(23) \o Do("SendPage", 2, 2)
                     \o Do("SendLearned", 2, 1) \o Do("CollectValue", 3, 0),
      choices |-> {<<"RequestPromises", 3, 2>>, <<"SendLearned", 2, 2>>, <<"ProposeOrQueue", 3, 3>>},
@@ -91,15 +94,15 @@ Retransmission ==
      links |-> {{1, 2}}, slow |-> {1}]
 
 CatchUp ==
-    [script |-> Elect(11, 2) \o Submit(11, 1) \o Copy(11, 4)
-                    \o Elect(22, 3) \o Submit(22, 2) \o Copy(22, 3) \o Count(22),
+    [script |-> Lead(11, 2) \o Submit(11, 1) \o Copy(11, 4)
+                    \o Lead(22, 3) \o Submit(22, 2) \o Copy(22, 3) \o Count(22),
      choices |-> {<<"SendLearned", 2, 1>>, <<"OnTrimmed", 2, 1>>, <<"RequestSnapshot", 2, 1>>,
                   <<"SendHeartbeat", 1, 0>>},
      links |-> {{1, 2}, {1, 4}}, slow |-> {}]
 
 \* Leader 1.1 commits and compacts a command, and sends a snapshot.
 Compact ==
-    Elect(11, 2) \o Submit(11, 1) \o Copy(11, 2) \o Count(11)
+    Lead(11, 2) \o Submit(11, 1) \o Copy(11, 2) \o Count(11)
         \o Do("OnTrimmed", 1, 1) \o Do("RequestSnapshot", 1, 1)
 
 Snapshots ==
@@ -115,31 +118,47 @@ Compacted ==
 
 NewVoters ==
     [script |-> Move \o Elect(22, 3) \o Repropose(22, 3) \o Repropose(22, 3),
-     choices |-> {<<"RequestPromises", 2, 3>>, <<"SendLearned", 4, 3>>, <<"ProposeOrQueue", 2, 2>>},
+     choices |-> {<<"RequestPromises", 2, 3>>, <<"SendLearned", 4, 3>>, <<"ProposeOrQueue", 2, 2>>,
+                  <<"ProposeNoops", 2, 0>>},
      links |-> {{2, 3}, {2, 4}}, slow |-> {}]
 
 ImmediateChange ==
-    [script |-> Elect(11, 2) \o Do("ChangeMembership", 1, {1, 2, 3}) \o Copy(11, 2),
+    [script |-> Lead(11, 2) \o Do("ChangeMembership", 1, {1, 2, 3}) \o Copy(11, 2),
      choices |-> {<<"ChangeMembership", 1, {1, 2}>>, <<"Campaign", 2, 2>>},
      links |-> {{1, 2}, {2, 3}}, slow |-> {}]
 
 \* Leader 1.1 has proposed a change in slot 2, and leader 2.2 has had another chosen in slot 1.
-VoidChange ==
-    [script |-> Elect(11, 2) \o Submit(11, 1) \o Do("ChangeMembership", 1, {1, 3}) \o Elect(22, 3)
+PassedOverChange ==
+    [script |-> Lead(11, 2) \o Submit(11, 1) \o Do("ChangeMembership", 1, {1, 3}) \o Lead(22, 3)
                     \o Do("ChangeMembership", 2, {1, 2}) \o Copy(22, 3) \o Count(22)
                     \o Do("BecomeFollower", 1, 0) \o Start(31),
      choices |-> {<<"SendLearned", 2, 1>>, <<"ProposeOrQueue", 1, 2>>},
      links |-> {{1, 2}}, slow |-> {}]
 
+\* Only node 1 holds the commands of leader 1.1. Leader 2.2 has another command chosen in slot 1.
+PassedOver ==
+    [script |-> Lead(11, 2) \o Submit(11, 1) \o Submit(11, 2) \o Lead(22, 3) \o Submit(22, 3)
+                    \o Copy(22, 3) \o Count(22) \o Do("Recover", 1, 0) \o Do("Recover", 2, 0)
+                    \o Start(31),
+     choices |-> {<<"SendLearned", 2, 1>>},
+     links |-> {{1, 2}}, slow |-> {}]
+
+\* Only node 1 holds the command of leader 1.1. A read arrives at leader 2.2.
+PassedOverRead ==
+    [script |-> Lead(11, 2) \o Submit(11, 1) \o Elect(22, 3) \o Do("BeginRead", 1, 1)
+                    \o Do("OnReadIndex", 2, 1) \o Do("SendHeartbeat", 2, 1) \o Do("Recover", 1, 0),
+     choices |-> {<<"Campaign", 1, 3>>},
+     links |-> {{1, 3}, {2, 3}}, slow |-> {}]
+
 ReadAtOldLeader ==
-    [script |-> Elect(11, 2) \o Do("SendHeartbeat", 1, 1) \o Do("OnHeartbeat", 2, 11)
+    [script |-> Lead(11, 2) \o Do("SendHeartbeat", 1, 1) \o Do("OnHeartbeat", 2, 11)
                     \o Do("OnHeartbeatReply", 1, 11) \o Start(23),
      choices |-> {<<"ProposeOrQueue", 3, 1>>, <<"BeginRead", 1, 1>>, <<"OnReadIndex", 1, 1>>,
                   <<"SendHeartbeat", 1, 2>>},
      links |-> {{1, 2}, {2, 3}}, slow |-> {}]
 
 ReadAtNewLeader ==
-    [script |-> Elect(11, 2) \o Submit(11, 1) \o Copy(11, 2) \o Count(11) \o Start(22),
+    [script |-> Lead(11, 2) \o Submit(11, 1) \o Copy(11, 2) \o Count(11) \o Start(22),
      choices |-> {<<"BeginRead", 1, 1>>, <<"OnReadIndex", 2, 1>>, <<"SendHeartbeat", 2, 1>>,
                   <<"OnLeaseRead", 2, 1>>},
      links |-> {{2, 3}}, slow |-> {}]
@@ -152,7 +171,7 @@ ReadIndexMove ==
      links |-> {{1, 4}, {3, 4}}, slow |-> {}]
 
 QuorumRead ==
-    [script |-> Elect(11, 2),
+    [script |-> Lead(11, 2),
      choices |-> {<<"ProposeOrQueue", 1, 1>>, <<"BeginRead", 1, 1>>, <<"RunQuorumReads", 3, 1>>,
                   <<"Recover", 2, 0>>},
      links |-> {{1, 2}, {2, 3}}, slow |-> {}]
@@ -162,7 +181,7 @@ QuorumReadMove ==
      choices |-> {<<"RunQuorumReads", 3, 1>>},
      links |-> {{2, 3}, {3, 4}}, slow |-> {}]
 
-ElectByAll == Start(11) \o Ask(11, 2) \o Ask(11, 3) \o Do("BecomeLeader", 1, 0)
+ElectByAll == Start(11) \o Ask(11, 2) \o Ask(11, 3) \o Do("BecomeLeader", 1, 0) \o Announce(11)
 
 Flexible ==
     [script |-> ElectByAll,
@@ -179,7 +198,7 @@ FlexibleRead ==
 Acknowledge(nodes, slot) == {<<"AcknowledgeWrite", n, slot>> : n \in nodes}
 
 AcksCrash ==
-    [script |-> Elect(11, 2) \o Submit(11, 1) \o Do("AcknowledgeWrite", 1, 1) \o Copy(11, 2),
+    [script |-> Lead(11, 2) \o Submit(11, 1) \o Do("AcknowledgeWrite", 1, 1) \o Copy(11, 2),
      choices |-> Acknowledge({2}, 1)
                     \cup {<<"Recover", 2, 0>>, <<"Campaign", 3, 2>>, <<"ProposeOrQueue", 3, 2>>},
      links |-> {{2, 3}}, slow |-> {2}]
@@ -189,14 +208,14 @@ AcksBallots ==
      links |-> {{1, 2}, {2, 3}}, slow |-> {}]
 
 AcksRead ==
-    [script |-> Elect(11, 2) \o Submit(11, 1) \o Copy(11, 2) \o Do("AcknowledgeWrite", 2, 1),
+    [script |-> Lead(11, 2) \o Submit(11, 1) \o Copy(11, 2) \o Do("AcknowledgeWrite", 2, 1),
      choices |-> Acknowledge({1}, 1)
                     \cup {<<"BeginRead", 1, 1>>, <<"OnReadIndex", 1, 1>>, <<"SendHeartbeat", 1, 1>>},
      links |-> {{1, 2}}, slow |-> {}]
 
 \* Nodes 1, 2 and 4 know that the change in slot 1 is chosen. Slot 2 is the rest of its window.
 AcksMove ==
-    [script |-> Elect(11, 2) \o Do("ChangeMembership", 1, {4}) \o Copy(11, 2) \o Count(11)
+    [script |-> Lead(11, 2) \o Do("ChangeMembership", 1, {4}) \o Copy(11, 2) \o Count(11)
                     \o Do("SendLearned", 1, 1) \o Do("OnLearned", 4, 0) \o Do("ProposeNoops", 1, 0)
                     \o Do("OnLearned", 2, 0) \o Copy(11, 2) \o Copy(11, 4)
                     \o Do("AcknowledgeWrite", 1, 2) \o Do("AcknowledgeWrite", 2, 2),
@@ -212,13 +231,14 @@ Handlers ==
      AcceptQuery |-> {"OnAcceptQuery"}, Accepted |-> {"OnAccepted"}, Heartbeat |-> {"OnHeartbeat"},
      HeartbeatReply |-> {"OnHeartbeatReply"}, Learned |-> {"OnLearned", "CollectValue"},
      Snapshot |-> {"OnSnapshotInstalled"}, ReadQuery |-> {"OnReadQuery"},
+     NewLeader |-> {"OnNewLeader"}, NewLeaderAck |-> {"OnNewLeaderAck"},
      ReadReport |-> {"OnReadReport"}, ReadState |-> {"FinishRead"}]
 
 Reaches(m, n) ==
     \/ plan.script # <<>>
     \/ m.type \in {"Learned", "Snapshot", "ReadState"} /\ \E link \in plan.links : n \in link
     \/ "from" \in DOMAIN m /\ {m.from, n} \in plan.links
-    \/ /\ m.type \in {"Prepare", "Accept", "AcceptQuery", "Heartbeat"}
+    \/ /\ m.type \in {"Prepare", "Accept", "AcceptQuery", "Heartbeat", "NewLeader"}
        /\ {Owner(m.ballot), n} \in plan.links
 
 \* To keep the models small, a node ignores most copies of a message that it has handled, and the
@@ -238,6 +258,9 @@ IsNews(m, n, s) ==
             /\ m.entry.slot > ChosenThrough(s)
             /\ m.isChosen \/ (s.role # "follower" /\ m.entry \notin s.log)
       [] m.type = "HeartbeatReply" -> Owner(m.ballot) = n /\ <<m.round, m.from>> \notin s.confirms
+      [] m.type = "NewLeader" ->
+            m.ballot > s.newLeader.ballot /\ ~node[Owner(m.ballot)].established
+      [] m.type = "NewLeaderAck" -> Owner(m.ballot) = n /\ ~s.established /\ m.from \notin s.storedBy
       [] m.type = "ReadReport" -> s.reports # {} /\ m \notin s.reports
       [] OTHER -> TRUE
 
@@ -254,6 +277,7 @@ FollowUps(n) ==
             CASE s.role = "candidate" ->
                     {"ChooseKnownToAcceptors", "ChooseAcceptedByQuorum", "BecomeLeader"}
               [] s.role = "leader" -> {"FinishNewConfig", "ReproposeOpenSlots", "TakeConfirmed"}
+                    \cup (IF s.newLeader.ballot < s.ballot THEN {"AnnounceLeader"} ELSE {})
               [] OTHER -> IF n \in DirectAcks THEN {"OnStored"} ELSE {}
     IN {<<a, n, 0>> : a \in actions} \cup {<<"ApplyReports", n, m.read>> : m \in s.reports}
 
@@ -297,6 +321,9 @@ MCNext ==
              [] a = "BecomeLeader" -> \E es \in Selections(n) : BecomeLeader(n, es)
              [] a = "FinishNewConfig" -> \E es \in Selections(n) : FinishNewConfig(n, es)
              [] a = "ReproposeOpenSlots" -> ReproposeOpenSlots(n)
+             [] a = "AnnounceLeader" -> AnnounceLeader(n)
+             [] a = "OnNewLeader" -> OnNewLeader(n, x)
+             [] a = "OnNewLeaderAck" -> OnNewLeaderAck(n, x)
              [] a = "ProposeOrQueue" -> ProposeOrQueue(n, x)
              [] a = "ProposeNoops" -> ProposeNoops(n)
              [] a = "ChangeMembership" -> ChangeMembership(n, x)

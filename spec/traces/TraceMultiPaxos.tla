@@ -37,8 +37,10 @@ Sync(n, count) ==
     IF count = 0 THEN UNCHANGED <<vars, writeIds>>
     ELSE OnPersisted(n, count) /\ writeIds' = [writeIds EXCEPT ![n] = SubSeq(@, count + 1, Len(@))]
 
-Stored(image, base) == [ballot |-> image.ballot, log |-> Ranges(Above(image.log, base))]
-Recovered(step) == [ballot |-> step.ballot, log |-> Above(Expand(step.log), step.base)]
+Stored(image, base) ==
+    [ballot |-> image.ballot, newLeader |-> image.newLeader, log |-> Ranges(Above(image.log, base))]
+Recovered(step) ==
+    [ballot |-> step.ballot, newLeader |-> step.newLeader, log |-> Above(Expand(step.log), step.base)]
 
 \* A write may be synced before a crash without the engine being told. Each write is atomic.
 SyncedBeforeCrash(n, step) ==
@@ -53,7 +55,7 @@ Restart(n, step) ==
 (* ---- Outputs -------------------------------------------------------------------------------- *)
 State(s) ==
     [role |-> s.role, ballot |-> s.ballot, base |-> Len(s.snapshot), commit |-> ChosenThrough(s),
-     last |-> AcceptedThrough(s), voters |-> CurrentConfig(s).voters,
+     newLeader |-> s.newLeader, last |-> AcceptedThrough(s), voters |-> CurrentConfig(s).voters,
      versions |-> <<CurrentConfig(s).version, s.latest.version>>,
      leading |-> IF s.role # "leader" THEN <<>>
                  ELSE <<s.prepared, InheritedThrough(s), NextSlot(s), s.round>>]
@@ -110,6 +112,9 @@ Act(a, n, step) ==
       [] a = "DropAccept" -> DropAccept(n, step.m)
       [] a = "SendAcceptQuery" -> SendAcceptQuery(n)
       [] a = "OnAcceptQuery" -> OnAcceptQuery(n, step.m)
+      [] a = "AnnounceLeader" -> AnnounceLeader(n)
+      [] a = "OnNewLeader" -> OnNewLeader(n, step.m)
+      [] a = "OnNewLeaderAck" -> OnNewLeaderAck(n, step.m)
       [] a = "ProposeOrQueue" -> ProposeOrQueue(n, step.command)
       [] a = "ProposeNoops" -> ProposeNoops(n)
       [] a = "ReproposeOpenSlots" -> ReproposeOpenSlots(n)

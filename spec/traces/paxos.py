@@ -8,7 +8,7 @@ state has changed: commits, a new role, proposals and reads. The checker decides
 from collections import defaultdict, deque
 from dataclasses import dataclass, field, replace
 
-from paxos_format import Format, State, acknowledgement, ballot, ranges
+from paxos_format import Format, State, acknowledgement, ballot, new_leader, ranges
 from translator import NoAction, Record, Translator, snake_case, variant
 
 
@@ -21,6 +21,8 @@ class Node:
     # The ballot of each slot and the promise, as of the output that is being translated.
     log: dict
     promise: int
+    # The first slot that the write of that output removes.
+    removed_from: int | None = None
     # The lines since the last output.
     calls: list = field(default_factory=list)
     # The Learned messages that have arrived, by slot.
@@ -113,20 +115,22 @@ class MultiPaxos(Translator):
         base, log = line["base"]["index"], ranges(line["ballots"])
         promise = ballot(line["ballot"]) if line["ballot"] else 0
         commit = max(line["commit"], line["applied"]["index"])
+        fact = new_leader(line["new_leader"])
         if self.node:
             self.drop_calls(self.node)
-            self.step("SyncBeforeCrash", ballot=promise, log=log, base=base)
+            self.step("SyncBeforeCrash", ballot=promise, newLeader=fact, log=log, base=base)
             if base > self.node.state.base:
                 self.step("OnTrimmed" if base <= self.node.state.commit else "OnSnapshotInstalled", base=base)
-        self.step("Recover", ballot=promise, log=log, base=base, commit=commit)
+        self.step("Recover", ballot=promise, newLeader=fact, log=log, base=base, commit=commit)
         ballots = {slot: it["ballot"] for it in log for slot in range(it["first"], it["last"] + 1)}
-        self.nodes[line["node"]] = Node(line["boot"], State(promise, commit, base), ballots, promise)
+        self.nodes[line["node"]] = Node(line["boot"], State(promise, commit, base, new_leader=line["new_leader"]), ballots, promise)
 
     def translate_calls(self, output):
         """Translates the node's calls up to this output. Each handler sees the states before and after its call."""
         node, write = self.node, output["write"]
         written = [self.format.entry(entry) for entry in write["entries"]] if write else []
         node.log.update((entry["slot"], entry["ballot"]) for entry in written)
+        node.removed_from = write and write["remove_from"]
         self.name_read_rounds()
         outgoing = [self.decode(output["node"], it["to"], it["message"]) for it in output["messages"]]
         for self.line in node.calls:
@@ -151,6 +155,10 @@ class MultiPaxos(Translator):
                 self.replicate()
             node.state = self.after
         node.calls = []
+        self.store_new_leader()
+        if node.removed_from:
+            node.log = {slot: it for slot, it in node.log.items() if slot < node.removed_from}
+            node.log.update((entry["slot"], entry["ballot"]) for entry in written)
         self.finish_reads(output)
         if output["acks"]:
             self.step("AcknowledgeWrite", runs={acknowledgement(ack) for ack, _ in output["acks"]})
@@ -189,11 +197,14 @@ class MultiPaxos(Translator):
                 return True
             case "Accept" | "AcceptQuery" | "Heartbeat":
                 is_used = before.ballot <= m["ballot"] <= self.after.ballot
+            case "NewLeader":
+                # The node follows the sender as after a query, and stores the fact with its output.
+                return self.deliver(Record(type="AcceptQuery", ballot=m["ballot"]))
             case "Promise":
                 is_used = m["ballot"] == before.ballot and before.role != "follower"
             case "Accepted":
                 is_used = m["ballot"] == before.ballot and before.leading and m["slot"] > before.commit
-            case "HeartbeatReply":
+            case "HeartbeatReply" | "NewLeaderAck":
                 is_used = m["ballot"] == before.ballot and before.leading
             case "ReadQuery":
                 is_used = True
@@ -201,7 +212,8 @@ class MultiPaxos(Translator):
                 is_used = m["read"] in self.node.queried
         if is_used:
             slot = m["entry"]["slot"] if kind == "Accept" else 0
-            is_dropped = slot > before.commit and self.node.log.get(slot, 0) < m["ballot"]
+            is_removed = self.node.removed_from and slot >= self.node.removed_from
+            is_dropped = slot > before.commit and not is_removed and self.node.log.get(slot, 0) < m["ballot"]
             self.step("DropAccept" if is_dropped else f"On{kind}", m=m)
         return is_used
 
@@ -294,6 +306,15 @@ class MultiPaxos(Translator):
             self.step("BecomeLeader", values=self.collect_inherited())
         elif after.leading["prepared"] > before.leading["prepared"]:
             self.step("FinishNewConfig", prepared=after.leading["prepared"], values=self.collect_inherited())
+
+    def store_new_leader(self) -> None:
+        """Only the call for an output stores or sends the fact of a new leader."""
+        fact = new_leader(self.after.new_leader)
+        if self.after.leading and fact["ballot"] == self.after.ballot:
+            if self.sent("NewLeader") or self.before.new_leader != self.after.new_leader:
+                self.step("AnnounceLeader")
+        elif self.sent("NewLeaderAck"):
+            self.step("OnNewLeader", m=Record(fact, type="NewLeader"))
 
     def first_proposal(self):
         """Returns the first slot in which the current call can have proposed."""
@@ -392,7 +413,7 @@ class MultiPaxos(Translator):
         if not write:
             return self.step("Compare", state=state, sent=sent)
         self.check_stored_commit(output)
-        if write["remove_from"] is not None:
+        if write["remove_from"] is not None and self.before.new_leader == after.new_leader:
             raise NoAction(f"the write removes the entries from {write['remove_from']} on")
         before, node.promise = node.promise, ballot(write["ballot"]) if write["ballot"] else node.promise
         entries = {entry for entry in written if entry["slot"] > after.base}

@@ -25,6 +25,10 @@ def ranges(values):
     return frozenset(Record(first=it["first"], last=it["last"], ballot=ballot(it["ballot"])) for it in values)
 
 
+def new_leader(value: dict) -> Record:
+    return Record(ballot=ballot(value["ballot"]), first=value["first"])
+
+
 def slots(pairs):
     return [slot for first, last in pairs for slot in range(first, last + 1)]
 
@@ -43,6 +47,7 @@ class State:
     messages: int = 0
     read_states: int = 0
     leading: dict | None = None
+    new_leader: dict | None = None
 
     @staticmethod
     def of(line):
@@ -56,6 +61,7 @@ class State:
         return Record(
             role=self.role,
             ballot=self.ballot,
+            newLeader=new_leader(self.new_leader),
             base=self.base,
             commit=output["commit"],
             last=output["state"]["last"],
@@ -101,6 +107,8 @@ class Format:
     def messages(self, sender, receiver, message):
         """Returns the specification's messages for an engine's message, or None if its kind has none."""
         kind, it = variant(message)
+        if kind == "NewLeaderAck":
+            return [Record({"from": sender}, type=kind, ballot=ballot(it))]
         own = Record(type=kind, ballot=ballot(it["ballot"])) if "ballot" in it else Record(type=kind)
         reply = {**own, "from": sender}
         match kind:
@@ -109,7 +117,8 @@ class Format:
             case "Promise":
                 page = Record(reply, first=it["from"], next=it["next"] or NONE, accepted=ranges(it["accepted"]))
                 values = self.learned(it["values"], it["chosen_through"])
-                return [Record(page, chosenThrough=it["chosen_through"]), *values]
+                fact = new_leader(it["new_leader"])
+                return [Record(page, chosenThrough=it["chosen_through"], newLeader=fact), *values]
             case "Accept":
                 entries = self.entries(it["entries"])
                 return [Record(own, entry=entry, chosenThrough=it["chosen_through"]) for entry in entries]
@@ -118,6 +127,8 @@ class Format:
             # The receiver of a TimeoutNow follows its sender as after a query. Its campaign is an action of its own.
             case "AcceptQuery" | "TimeoutNow":
                 return [Record(own, type="AcceptQuery")]
+            case "NewLeader":
+                return [Record(own, first=it["first"])]
             case "Heartbeat":
                 chosen = ranges(filter(None, [it["chosen_range"]]))
                 return [Record(own, round=it["round"], chosenThrough=it["chosen_through"], chosenRange=chosen)]

@@ -10,6 +10,7 @@ use consensus_api::{
 use engine_core::direct_acks;
 use engine_core::local_reads::{LOCAL_READS_CLOCK_SKEW_MS, LOCAL_READS_HOLD_MS};
 use engine_multipaxos::MultiPaxosProtocol;
+use engine_multipaxos::message::NewLeader;
 use engine_multipaxos::options::RECONFIGURATION_WINDOW;
 use engine_quepaxa::register::StoredRegister;
 use serde::Serialize;
@@ -52,6 +53,7 @@ pub(crate) fn recover(config: &EngineConfig, recovered: &Recovered) -> Value {
         "applied": recovered.applied,
         "membership": recovered.membership,
         "ballot": log.hard_state.as_deref().map(ballot),
+        "new_leader": NewLeader::stored_in(log.hard_state.as_deref()).ok(),
         "commit": log.commit,
         "ballots": log.ballots.iter_from(LogIndex::ZERO).collect::<Vec<_>>(),
         "tail": log.tail,
