@@ -27,6 +27,9 @@ pub struct EngineInfo {
     pub has_independent_slots: bool,
     /// Whether only the round of a ballot counts, and is called a term.
     pub has_terms: bool,
+    /// Whether entries have the ballots of their leaders although the protocol [extends](crate::HardState::encode_with)
+    /// the hard state. Otherwise `inspect` assumes that such a protocol may have replaced any uncommitted entry.
+    pub has_leader_ballots: bool,
     /// Whether a no-op may be committed without a write quorum, because recovery can choose nothing else for its slot. An
     /// example is a slot that its owner skips in Mencius.
     pub has_implicit_noops: bool,
@@ -46,6 +49,7 @@ impl EngineInfo {
             appends_at_any_node: false,
             has_independent_slots: false,
             has_terms: false,
+            has_leader_ballots: false,
             has_implicit_noops: false,
         }
     }

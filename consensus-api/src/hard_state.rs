@@ -36,7 +36,7 @@ impl HardState {
     }
 
     /// Encodes all three numbers, the length of `extension` as a fourth, and then `extension`: state that only the protocol
-    /// interprets, such as promises for empty slots. The built-in engines store none.
+    /// interprets, such as promises for empty slots.
     ///
     /// # Panics
     /// If `extension` is empty.

@@ -176,9 +176,8 @@ impl AppliedMembership {
     /// Applies the membership change at `index`. Returns false if the change is void because it does not follow the
     /// current version. Every replica reaches the same decision, since this depends on committed entries only.
     ///
-    /// Void changes occur in Multi-Paxos. A leader proposes v4 at 90 and is partitioned. The next leader has not seen
-    /// that entry and proposes another v4 at 95, after a hole at 90. A third leader finds both, and each may have been
-    /// chosen.
+    /// Void changes occur in a protocol that decides each slot by itself. A leader proposes v4 at 90 and is partitioned.
+    /// The next leader has not seen that entry and proposes another v4 at 85. A third leader may find both.
     pub fn apply(&mut self, index: LogIndex, members: &Arc<Membership>) -> bool {
         if members.version != self.latest.version + 1 {
             return false;

@@ -145,6 +145,8 @@ impl MultiPaxosProtocol {
     /// Each slot is its own instance of Paxos, and any quorum of promises will do for it. So a value that is not in
     /// memory is skipped if the acceptors that report only lower ballots are a quorum: it cannot have been chosen.
     /// Otherwise a former leader behind a slow link would delay the election with values that no other node has.
+    ///
+    /// A value that a leader has [passed over](crate::new_leader) counts as not accepted.
     fn select(&self, first: LogIndex, reports: &BTreeMap<NodeId, &Report>, is_quorum: IsQuorum<'_>) -> Selection {
         let mut selection = Selection::default();
         let last = reports.values().map(|report| report.last()).max().unwrap_or_default();
@@ -154,7 +156,8 @@ impl MultiPaxosProtocol {
             let cached = cached.as_ref();
             let is_here =
                 |ballot| cached.is_some_and(|it| it.ballot == ballot) || self.value_at(slot, ballot).is_some();
-            let ballots = reports.values().filter_map(|report| report.ballot_at(slot));
+            let may_be_chosen = |ballot: &Ballot| !reports.values().any(|it| it.new_leader.passes_over(slot, *ballot));
+            let ballots = reports.values().filter_map(|report| report.ballot_at(slot)).filter(may_be_chosen);
             let needed = ballots.filter(|ballot| is_here(*ballot) || !is_quorum(&|node| is_below(node, *ballot)));
             let Some(ballot) = needed.max() else { continue };
             let is_sent = |(node, report): (&NodeId, &&Report)| {

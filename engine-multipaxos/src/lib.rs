@@ -56,7 +56,7 @@
 //!
 //! # The protocol
 //!
-//! The hard state is the promised ballot; an entry's ballot is the ballot under which this node accepted it. Unlike
+//! The hard state is the promised ballot and the last [`NewLeader`]; an entry's ballot is the ballot under which this node accepted it. Unlike
 //! Raft on the same log:
 //!
 //! - each slot is accepted and chosen by itself, in any order, and only applied in order;
@@ -68,9 +68,8 @@
 //!   members may change at once, and one quorum decides each slot.
 //!
 //! Limitations: at most α slots are open, and α must be the same at every node for the lifetime of the cluster. A
-//! change of voters takes up to α no-ops, which are one record. If different leaders propose two changes to the same
-//! configuration, one change is void. If all voters change at once, the old voters must run until the new voters know
-//! of the change ([`EngineStatus::is_changing`] at the leader).
+//! change of voters takes up to α no-ops, which are one record. If all voters change at once, the old voters must run
+//! until the new voters know of the change ([`EngineStatus::is_changing`] at the leader).
 //!
 //! Request forwarding, deduplication, read batching and the apply order are the same for all protocols: see
 //! [`ProtocolEngine`].
@@ -82,6 +81,7 @@
 //! prepare_phase.rs       phase 1 for all open slots, and proposing them again
 //! promises.rs            who has promised what
 //! inherited.rs           which slots the promises show to be chosen, and which values to propose again
+//! new_leader.rs          voiding the values that a new leader has passed over
 //! replication.rs         the leader: phase 2
 //! open_slots.rs          who has accepted what
 //! queued_proposals.rs    commands that wait for a slot
@@ -112,6 +112,7 @@ mod log;
 mod log_reads;
 mod membership;
 pub mod message;
+mod new_leader;
 mod open_slots;
 pub mod options;
 mod prepare_new_config;
@@ -144,6 +145,7 @@ use crate::log::Log;
 use crate::log_reads::LogReads;
 use crate::membership::{ActiveConfigs, RemovedPeer};
 pub use crate::message::Message;
+use crate::message::NewLeader;
 use crate::options::Options;
 use crate::role::{FollowerState, RecordedConfig, RoleState};
 
@@ -168,6 +170,9 @@ pub struct MultiPaxosProtocol {
     ballot: Ballot,
     // The write that makes `ballot` durable.
     ballot_write: WriteId,
+    // The last stored fact of a leader, and the write that makes it durable.
+    new_leader: NewLeader,
+    new_leader_write: WriteId,
     persisted: WriteId,
     // The highest round of any known ballot. The next campaign uses a higher round.
     round_seen: u64,
@@ -201,6 +206,7 @@ impl Protocol for MultiPaxosProtocol {
         options: options::ALL,
         has_flexible_quorums: true,
         has_independent_slots: true,
+        has_leader_ballots: true,
         ..EngineInfo::new("paxos")
     }];
 
@@ -241,11 +247,13 @@ impl Protocol for MultiPaxosProtocol {
     }
 
     fn take_output(&mut self) -> ProtocolOutput<Message> {
+        self.acknowledge_new_leader();
         self.acknowledge();
         // This runs after the proposals of clients, which take the free slots first.
         self.propose_noops();
         // Quorum reads may propose no-ops, which `replicate` sends.
         self.run_quorum_reads();
+        self.announce_leader();
         let write = self.log.take_write();
         self.replicate(write.as_ref());
         self.log.evict(self.config.limits.cache_bytes_max, matches!(self.role, RoleState::Leader(_)));
@@ -340,6 +348,8 @@ impl MultiPaxosProtocol {
             Message::ReadQuery(query) => self.on_read_query(from, query),
             Message::ReadReport(report) => self.on_read_report(from, report),
             Message::TimeoutNow(request) => self.on_timeout_now(from, request),
+            Message::NewLeader(new_leader) => self.on_new_leader(from, new_leader),
+            Message::NewLeaderAck(ballot) => self.on_new_leader_ack(from, ballot),
         }
     }
 
@@ -347,6 +357,7 @@ impl MultiPaxosProtocol {
         self.log.writer.persisted(write);
         self.persisted = self.persisted.max(write);
         self.count_own_promise();
+        self.count_own_new_leader(write);
         self.count_own_accepts();
     }
 

@@ -218,6 +218,17 @@ impl Log {
         self.choose_through(slot);
     }
 
+    /// Removes the values from `slot` on that are not known to be chosen.
+    pub(crate) fn remove_from(&mut self, slot: LogIndex) {
+        let slot = slot.max(self.chosen_through.next());
+        if slot <= self.last_index() {
+            self.ballots.remove_from(slot);
+            self.configs.remove_from(slot);
+            self.cache.remove_from(slot);
+            self.writer.remove_from(slot);
+        }
+    }
+
     fn store(&mut self, entry: SharedEntry) {
         self.ballots.set(entry.index, entry.ballot);
         self.configs.put(&entry);

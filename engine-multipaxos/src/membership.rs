@@ -201,14 +201,21 @@ impl MultiPaxosProtocol {
     pub(crate) fn check_changeable(&self) -> Result<(), Rejection> {
         let RoleState::Leader(leader) = &self.role else { return Err(Rejection::NotLeader { leader: None }) };
         if self.log.chosen_through() < leader.inherited_through {
-            return Err(Rejection::NotReady);
-        }
-        let is_prepared = leader.prepared_config >= self.latest().version;
-        if self.has_open_change() || !self.is_latest_active() || !is_prepared {
+            Err(Rejection::NotReady)
+        } else if !self.has_stable_config() {
             Err(Rejection::ChangePending)
+        } else if !self.is_established() {
+            Err(Rejection::NotReady)
         } else {
             Ok(())
         }
+    }
+
+    /// Returns whether this node leads, has the promises of the latest configuration, and no change is in progress.
+    pub(crate) fn has_stable_config(&self) -> bool {
+        matches!(&self.role, RoleState::Leader(leader) if leader.prepared_config >= self.latest().version)
+            && self.is_latest_active()
+            && !self.has_open_change()
     }
 
     /// Returns every voter but this node, in order of id.

@@ -5,7 +5,9 @@
 //!             ◀─PreVoteReply─
 //!             ──Prepare──────▶            promise it, for every slot from here on      (phase 1a)
 //!             ◀─Promise───────            promised; these slots, under these ballots   (phase 1b)
-//!   leader    ──Accept───────▶ acceptor   these values for these slots                 (phase 2a)
+//!   leader    ──NewLeader────▶ acceptor   no lower ballot has a value chosen from this slot on
+//!             ◀─NewLeaderAck──            stored
+//!             ──Accept───────▶            these values for these slots                 (phase 2a)
 //!             ◀─Accepted──────            accepted                                     (phase 2b)
 //!             ──AcceptQuery──▶            which of the slots that I have sent have not arrived?
 //!             ◀─AcceptReport──            these
@@ -70,6 +72,10 @@ pub enum Message {
     ReadReport(ReadReport),
     /// Tells the successor in a leadership transfer to campaign at once.
     TimeoutNow(TimeoutNow),
+    /// Names the first slot in which the sender has inherited nothing.
+    NewLeader(NewLeader),
+    /// Acknowledges the [`NewLeader`] of this ballot, once it is durable.
+    NewLeaderAck(Ballot),
 }
 
 impl Message {
@@ -152,6 +158,17 @@ pub struct Promise {
     pub chosen_through: LogIndex,
     /// The acceptor's log begins after this slot. It can send compacted slots only as a snapshot.
     pub compacted_through: LogIndex,
+    /// The last [`NewLeader`] that the acceptor has stored.
+    pub new_leader: NewLeader,
+}
+
+/// States that no ballot below `ballot` has had a value chosen from `first` on, or ever will.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct NewLeader {
+    /// The leader's ballot.
+    pub ballot: Ballot,
+    /// A slot after all values that the leader has inherited, and at or before its first command.
+    pub first: LogIndex,
 }
 
 /// Asks an acceptor to accept values, each for its own slot (phase 2a). It does not wait for the leader's own disk.

@@ -126,7 +126,8 @@ impl MultiPaxosProtocol {
         let mut ranges = self.log.runs_from(begin);
         let accepted = ranges.by_ref().take((self.promise_bytes_max() / RANGE_BYTES).max(1)).collect();
         let (next, values) = (ranges.next().map(|range| range.first), Entries::default());
-        Promise { ballot: self.ballot, from, accepted, values, next, chosen_through, compacted_through }
+        let (ballot, new_leader) = (self.ballot, self.new_leader);
+        Promise { ballot, from, accepted, values, next, chosen_through, compacted_through, new_leader }
     }
 
     /// Processes a page of a promise: learns the values that it shows to be chosen, keeps the others, and requests the
@@ -209,7 +210,7 @@ impl MultiPaxosProtocol {
     }
 
     /// Proposes the value of the highest ballot for every open slot and a no-op for every hole, under its own ballot
-    /// ("Paxos Made Simple" §3). New proposals follow them.
+    /// ("Paxos Made Simple" §3). New proposals follow them, once the leader is [established](crate::new_leader).
     fn become_leader(&mut self, inherited: BTreeMap<LogIndex, SharedEntry>) {
         let RoleState::Candidate(candidate) = &mut self.role else { return };
         assert!(self.ballot.node == self.config.node, "leads in a ballot of {}", self.ballot.node);
@@ -232,6 +233,7 @@ impl MultiPaxosProtocol {
                 current.quorums().for_writes(self.config.write_quorum),
             ),
             inherited_through: promises.last_reported().unwrap_or(chosen_through),
+            announcement: Default::default(),
             heartbeat_at: self.now,
             heartbeat_due: false,
             commit_notice: CommitNotice::default(),

@@ -4,6 +4,7 @@ use consensus_api::{Ballot, LogIndex};
 use serde::Serialize;
 
 use crate::MultiPaxosProtocol;
+use crate::message::NewLeader;
 use crate::role::{Leader, RoleState};
 
 #[derive(Serialize)]
@@ -13,6 +14,7 @@ struct Projection {
     current_version: u64,
     latest_version: u64,
     quorum_read_round: u64,
+    new_leader: NewLeader,
     /// The lengths of the pending output, which show the step that has produced each item.
     messages: usize,
     read_states: usize,
@@ -59,6 +61,7 @@ impl MultiPaxosProtocol {
             current_version: self.current().version,
             latest_version: self.latest().version,
             quorum_read_round: self.quorum_reads.round(),
+            new_leader: self.new_leader,
             messages: self.output.messages.len(),
             read_states: self.output.read_states.len(),
             leading,

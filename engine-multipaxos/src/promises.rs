@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use consensus_api::{Ballot, BallotRange, LogIndex, MonoTime, NodeId, SharedEntry};
 
-use crate::message::Promise;
+use crate::message::{NewLeader, Promise};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct PromiseSet {
@@ -41,6 +41,7 @@ pub(crate) struct Report {
     /// The slots that the acceptor knew to be chosen when it reported them. A later page may show more to be chosen,
     /// but with other values than an earlier page has reported.
     chosen: Option<BallotRange>,
+    pub(crate) new_leader: NewLeader,
 }
 
 impl Report {
@@ -127,6 +128,7 @@ impl PromiseSet {
         if let Some(range) = promise.accepted.first().filter(|range| range.first <= promise.chosen_through) {
             report.chosen = Some(BallotRange { last: range.last.min(promise.chosen_through), ..*range });
         }
+        report.new_leader = promise.new_leader;
         report.is_complete = promise.next.is_none();
         report.requested_at = Some(now);
         report.cursor = promise.next?;

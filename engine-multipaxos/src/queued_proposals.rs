@@ -1,7 +1,7 @@
 //! Proposals that wait at the leader for a slot.
 //!
-//! A Raft leader can always append. A Multi-Paxos leader has no slot for a new command while it proposes inherited
-//! values again, or while a membership change fills the window. That is not overload, so the command waits instead of
+//! A Raft leader can always append. A Multi-Paxos leader has no slot for a new command until it is
+//! [established](crate::new_leader), or while a membership change fills the window. That is not overload, so the command waits instead of
 //! being rejected. If the leader steps down first, the command is lost like an entry that no other node has received.
 
 use consensus_api::{LogTime, Payload, Rejection};
@@ -18,7 +18,7 @@ impl MultiPaxosProtocol {
     /// Proposes a value, or queues it until it has a slot.
     pub(crate) fn propose_or_queue(&mut self, payload: Payload, log_time: LogTime) -> Result<(), Rejection> {
         let RoleState::Leader(leader) = &self.role else { return Err(Rejection::NotLeader { leader: self.leader() }) };
-        if leader.queued.is_empty() && self.may_propose() {
+        if leader.queued.is_empty() && self.is_established() && self.may_propose() {
             self.propose_next(payload, log_time);
             return Ok(());
         }
@@ -39,6 +39,7 @@ impl MultiPaxosProtocol {
     /// Proposes the queued commands, as far as there are slots.
     pub(crate) fn propose_queued(&mut self) {
         while matches!(&self.role, RoleState::Leader(leader) if !leader.queued.is_empty())
+            && self.is_established()
             && self.may_propose()
             && let RoleState::Leader(leader) = &mut self.role
             && let Some((payload, log_time)) = leader.queued.proposals.pop_front()

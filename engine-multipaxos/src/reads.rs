@@ -8,6 +8,7 @@
 //!
 //! The read index covers at least the inherited slots, because they include every entry that an earlier leader may have
 //! acknowledged. This leader has not yet counted a quorum for them, and a read below would miss them.
+//! No read is answered before the leader is [established](crate::new_leader), but its round may run meanwhile.
 //!
 //! **Which nodes confirm a read at index I**: a quorum of the configuration that decides slot I+1. Entries that the
 //! read could miss lie above I, and were acknowledged only when everything below them was chosen, slot I+1 too. Under a
@@ -44,7 +45,8 @@ impl MultiPaxosProtocol {
         let RoleState::Leader(leader) = &self.role else { return };
         let index = chosen_through.max(leader.inherited_through);
         let may_read = self.may_read_at(index);
-        let has_lease = mode == ReadMode::Lease && index == chosen_through && leader.lease.is_valid(self.now);
+        let is_current = index == chosen_through && self.is_established();
+        let has_lease = mode == ReadMode::Lease && is_current && leader.lease.is_valid(self.now);
         let RoleState::Leader(leader) = &mut self.role else { return };
         // The read may belong to a peer, where it waits until this index is applied.
         leader.commit_notice.await_index(chosen_through);

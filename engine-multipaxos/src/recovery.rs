@@ -23,6 +23,7 @@ use crate::inherited::CollectedValues;
 use crate::log::Log;
 use crate::log_reads::LogReads;
 use crate::membership::ActiveConfigs;
+use crate::message::NewLeader;
 use crate::options::Options;
 use crate::role::{FollowerState, RecordedConfig, RoleState};
 
@@ -33,6 +34,8 @@ impl MultiPaxosProtocol {
         now: MonoTime,
     ) -> Result<MultiPaxosProtocol, EngineError> {
         let HardState { ballot, lease_grant } = HardState::decode(recovered.log.hard_state.as_deref())?;
+        let new_leader = NewLeader::stored_in(recovered.log.hard_state.as_deref())
+            .map_err(|error| EngineError::HardState { reason: error.to_string() })?;
         let applied = recovered.applied.index;
         let chosen_through = recovered.log.commit.max(applied);
         // After a snapshot the log may still know its own entry at the base. That does not matter for the slots above.
@@ -54,6 +57,8 @@ impl MultiPaxosProtocol {
             removed_peers: Default::default(),
             ballot,
             ballot_write: WriteId(0),
+            new_leader,
+            new_leader_write: WriteId(0),
             persisted: WriteId(0),
             round_seen: ballot.round.max(recovered.base.ballot.round),
             follower: FollowerState::default(),

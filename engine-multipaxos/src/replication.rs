@@ -192,7 +192,9 @@ impl MultiPaxosProtocol {
             lacks_commit |= !is_inactive && progress.sent_chosen < chosen_through;
         }
         leader.commit_notice.schedule(lacks_commit, sender.now, timing.heartbeat_interval);
-        sender.output.read_states.extend(leader.reads.take_confirmed(me, quorums, sender.now));
+        if leader.announcement.is_established {
+            sender.output.read_states.extend(leader.reads.take_confirmed(me, quorums, sender.now));
+        }
     }
 
     /// Processes the reply to an `Accept` of this ballot.

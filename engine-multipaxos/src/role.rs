@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use consensus_api::{
-    Ballot, BallotRange, HardState, LogIndex, LogTime, MonoTime, NodeId, Payload, Role, Timing, Votes, WriteId,
+    Ballot, BallotRange, HardState, LogIndex, LogTime, MonoTime, NodeId, Payload, Role, Timing, Votes, WriteId, codec,
 };
 use engine_core::commit_notice::CommitNotice;
 use engine_core::detector::QuorumActivity;
@@ -30,6 +30,8 @@ use engine_core::lease::Lease;
 use engine_core::reads::ReadQueue;
 
 use crate::MultiPaxosProtocol;
+use crate::message::NewLeader;
+use crate::new_leader::Announcement;
 use crate::open_slots::OpenSlots;
 use crate::promises::PromiseSet;
 
@@ -72,6 +74,7 @@ pub(crate) struct Leader {
     /// The last slot for which promises have reported a value. Entries that earlier leaders acknowledged lie at or
     /// below it, so reads use at least this index.
     pub(crate) inherited_through: LogIndex,
+    pub(crate) announcement: Announcement,
     pub(crate) heartbeat_at: MonoTime,
     pub(crate) heartbeat_due: bool,
     pub(crate) commit_notice: CommitNotice,
@@ -136,6 +139,8 @@ pub(crate) struct FollowerState {
     pub(crate) promised_from: LogIndex,
     /// The last read round to which this node has replied.
     pub(crate) responded_round: u64,
+    /// The leader's fact, until this node acknowledges it.
+    pub(crate) announced: Option<NewLeader>,
     /// The slots to acknowledge with the next output, if a reply is due.
     pub(crate) ack_pending: Option<Vec<(LogIndex, LogIndex)>>,
 }
@@ -268,10 +273,13 @@ impl MultiPaxosProtocol {
     }
 
     /// Writes the hard state, and returns the write that makes it durable.
-    fn write_hard_state(&mut self) -> WriteId {
+    pub(crate) fn write_hard_state(&mut self) -> WriteId {
         let write = self.log.writer.next_write();
         let state = HardState { ballot: self.ballot, lease_grant: self.guard.lease_grant.persist(write) };
-        self.log.writer.set_hard_state(state.encode());
+        let extension =
+            codec::encode(&self.new_leader).unwrap_or_else(|error| panic!("cannot encode numbers: {error}"));
+        let has_new_leader = self.new_leader != NewLeader::default();
+        self.log.writer.set_hard_state(if has_new_leader { state.encode_with(&extension) } else { state.encode() });
         write
     }
 

@@ -98,7 +98,8 @@ pub(crate) fn promise_above(
     let mut ballots = BallotIndex::default();
     accepted.iter().for_each(|entry| ballots.set(entry.index, entry.ballot));
     let (values, accepted) = (accepted.into(), ballots.iter_from(from).collect());
-    Message::Promise(Promise { ballot, from, accepted, values, next, chosen_through, compacted_through })
+    let new_leader = Default::default();
+    Message::Promise(Promise { ballot, from, accepted, values, next, chosen_through, compacted_through, new_leader })
 }
 
 /// The same promise with only its ranges.
@@ -165,8 +166,15 @@ pub(crate) fn elect(node: &mut PaxosNode) -> Ballot {
     node.receive(2, promise(ballot, chosen + 1, Vec::new(), None, 0));
     node.serve_log_reads();
     assert_eq!(node.role(), Role::Leader);
+    establish(node, &[2]);
     node.sent();
     ballot
+}
+
+/// A new leader and these voters store its `NewLeader`.
+pub(crate) fn establish(node: &mut PaxosNode, voters: &[u64]) {
+    node.sync();
+    voters.iter().for_each(|voter| node.receive(*voter, Message::NewLeaderAck(node.ballot())));
 }
 
 /// Node 1 of three leads in ballot 1.1, and no slot is open.

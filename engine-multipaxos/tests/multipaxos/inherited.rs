@@ -78,7 +78,7 @@ fn a_tail_that_a_write_quorum_reports_is_chosen_without_phase_2() {
     let mut node = candidate(holding(tail(4_000)));
     node.receive(2, reporting(tail(4_000), 0));
     assert_eq!((node.role(), node.commit(), unsynced_puts(&node)), (Role::Leader, 4_000, vec![]));
-    let [Message::Heartbeat(heartbeat)] = node.sent_to(2)[..] else { panic!("more than a heartbeat is sent") };
+    let [Message::NewLeader(_), Message::Heartbeat(heartbeat)] = node.sent_to(2)[..] else { panic!("values are sent") };
 
     let mut follower = PaxosNode::with_disk(2, holding(tail(4_000)));
     follower.receive(1, Message::Heartbeat(heartbeat));
@@ -203,11 +203,14 @@ fn a_tail_is_proposed_again_in_slices_and_new_commands_wait_behind_it() {
         node.serve_log_reads();
     }
     node.propose(1);
-    for (first, last) in [(1, 256), (257, 512), (513, 601)] {
+    for (first, last) in [(1, 256), (257, 512), (513, 600), (601, 601)] {
         let slots: Vec<u64> = proposed_to(&mut node, 2).iter().map(|entry| entry.index.0).collect();
         assert_eq!(slots, (first..=last).collect::<Vec<_>>());
         node.sync();
         node.receive(2, accepted(ballot(3, 1), &[(first, last)], 0));
+        if last == 600 {
+            establish(&mut node, &[2]);
+        }
     }
     assert_eq!((node.commit(), node.rejections()), (601, vec![]));
     assert_eq!(node.disk.entries[&LogIndex(601)].payload.request_id(), Some(request(1, 1)));
@@ -230,6 +233,7 @@ fn a_leader_sends_no_accept_for_slots_that_it_has_learnt_under_an_earlier_ballot
     node.propose(1);
     node.receive(3, accepted(ballot(3, 1), &[], 300));
     node.receive(3, learned(tail(300)));
+    establish(&mut node, &[3]);
     let slots: Vec<u64> = proposed_to(&mut node, 2).iter().map(|entry| entry.index.0).collect();
     assert_eq!(slots, [301]);
     node.tick(10);

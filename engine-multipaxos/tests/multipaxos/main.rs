@@ -8,6 +8,7 @@ mod election;
 mod inherited;
 mod log_time;
 mod membership;
+mod new_leader;
 mod quorum_reads;
 mod rules;
 mod shared_rules;

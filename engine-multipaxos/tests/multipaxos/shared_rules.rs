@@ -61,6 +61,10 @@ impl ProtocolMessages for MultiPaxosMessages {
         without_values(promise(ballot, 1, disk.entries.values().cloned().collect(), None, disk.commit.0))
     }
 
+    fn new_leader_acknowledgement(ballot: Ballot) -> Option<Message> {
+        Some(Message::NewLeaderAck(ballot))
+    }
+
     fn nack(ballot: Ballot, promised: Ballot) -> Message {
         Message::Nack(Nack { ballot, promised })
     }

@@ -20,7 +20,7 @@
 //! it is possibly replaced whatever its ballot. And a ballot without a node is not lower than the leader's ballot of
 //! the same round: without a slot state, it marks a decided value.
 //!
-//! A protocol that extends the hard state gives its ballots a meaning of its own. In Fast Paxos, for example, a vote of the
+//! Any other protocol that extends the hard state gives its ballots a meaning of its own. In Fast Paxos, for example, a vote of the
 //! highest ballot may have lost. So all its uncommitted entries are possibly replaced.
 
 use consensus_api::{Era, HardState, LogIndex, NodeId};
@@ -45,12 +45,13 @@ impl LogTail {
     pub(super) fn of(found: &Inspection) -> LogTail {
         let Some(ident) = &found.ident else { return LogTail::default() };
         let engines = engines::catalog();
-        LogTail::with_engines(found, |era| {
-            engines.info(engines.in_era(ident.owner.engine, era)).is_some_and(|engine| engine.has_independent_slots)
-        })
+        let info = |era| engines.info(engines.in_era(ident.owner.engine, era));
+        let is_extended = found.hard_state.as_deref().and_then(HardState::extension).is_some();
+        let has_own_ballots = is_extended && !info(found.era()).is_some_and(|engine| engine.has_leader_ballots);
+        LogTail::with_engines(found, has_own_ballots, |era| info(era).is_some_and(|it| it.has_independent_slots))
     }
 
-    fn with_engines(found: &Inspection, has_independent_slots: impl Fn(Era) -> bool) -> LogTail {
+    fn with_engines(found: &Inspection, has_own_ballots: bool, has_independent_slots: impl Fn(Era) -> bool) -> LogTail {
         let mut tail = LogTail { last: found.applied, complete_through: found.applied, ..LogTail::default() };
         // The node stopped between the installation of a snapshot and the removal of the entries that it made void.
         let snapshot = found.installed.filter(|snapshot| snapshot.index == found.applied);
@@ -65,7 +66,6 @@ impl LogTail {
         let ranges = ranges.filter(|range| epoch.is_none_or(|epoch| range.ballot.round >= epoch.ballot.round));
         let ballots = found.ballot_ranges().map(|range| range.ballot).chain(found.installed.map(|it| it.ballot));
         let highest = ballots.fold(found.base.ballot, Ord::max);
-        let has_own_ballots = found.hard_state.as_deref().and_then(HardState::extension).is_some();
         for range in ranges {
             tail.missing += range.first.0 - tail.last.next().0;
             tail.entries += range.last.0 - range.first.previous().0;
@@ -140,7 +140,7 @@ mod tests {
 
     /// Returns the last index before a hole, the last index, and the numbers of missing and possibly replaced entries.
     fn tail(found: &Inspection, engine: fn(Era) -> bool) -> [u64; 4] {
-        let tail = LogTail::with_engines(found, engine);
+        let tail = LogTail::with_engines(found, false, engine);
         [tail.complete_through.0, tail.last.0, tail.missing, tail.possibly_replaced]
     }
 
@@ -154,9 +154,9 @@ mod tests {
     }
 
     #[test]
-    fn with_an_extended_hard_state_each_open_slot_is_a_hole() {
-        let hard_state = Some(HardState::default().encode_with(b"promises"));
-        assert_eq!(tail(&Inspection { hard_state, ..log(&[1, 1, 1], 1) }, PAXOS), [1, 3, 0, 2]);
+    fn with_ballots_of_the_protocol_each_open_slot_is_a_hole() {
+        let tail = LogTail::with_engines(&log(&[1, 1, 1], 1), true, PAXOS);
+        assert_eq!((tail.complete_through.0, tail.possibly_replaced), (1, 2));
     }
 
     #[test]

@@ -13,6 +13,7 @@ fn a_change_is_rejected_until_the_inherited_slots_are_chosen() {
     assert_eq!(node.rejections(), [Rejection::NotReady]);
     node.sync();
     node.receive(2, accepted(b, &[(1, 1)], 0));
+    establish(&mut node, &[2]);
     node.receive(4, heartbeat_reply(b, 0, 1));
     node.change(2, members(&[1, 2, 3, 4], &[]));
     assert_eq!((node.rejections(), node.last()), (vec![], 5), "the change and its no-ops");
@@ -58,6 +59,7 @@ fn an_open_change_of_an_earlier_leader_is_not_pending() {
         node.receive(voter, promise(b, 1, vec![], None, 0));
     }
     assert_eq!((node.role(), node.engine.status().is_changing), (Role::Leader, false));
+    establish(&mut node, &[2]);
     node.change(1, members(&[1, 2], &[]));
     assert_eq!(node.rejections(), []);
 }

@@ -139,6 +139,7 @@ fn a_late_promise_for_an_undone_change_is_ignored() {
     log.extend((6..=8).map(|slot| entry(slot, 0, 2)));
     node.receive(5, heartbeat_reply(b, 0, 8));
     node.receive(5, learned(log));
+    establish(&mut node, &[2]);
     node.propose(1);
     node.sync();
     assert_eq!((version(&node), node.last()), (2, 9));

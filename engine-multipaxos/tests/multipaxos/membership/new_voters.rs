@@ -65,6 +65,7 @@ fn values_that_new_voters_know_to_be_chosen_are_learnt_first() {
     log.extend((5..=7).map(|slot| entry(slot, 0, 2)));
     node.receive(4, learned_of(log[1..].to_vec(), 7));
     assert_eq!((node.role(), node.commit(), version(&node)), (Role::Leader, 7, 1));
+    establish(&mut node, &[4, 5]);
     read(&mut node, 9, ReadMode::Index);
     node.sent();
     node.tick(10);
@@ -129,8 +130,9 @@ fn a_candidate_that_knows_of_a_change_needs_a_quorum_of_both_configurations() {
     for sequence in 1..=4 {
         node.propose(sequence);
     }
-    assert_eq!(node.rejections(), [], "two no-ops are open, and no more promises are needed");
-    assert_eq!(node.last(), 5);
+    choose_through(&mut node, b, 4);
+    establish(&mut node, &[5]);
+    assert_eq!((node.rejections(), node.last()), (vec![], 8), "no more promises are needed");
 }
 
 #[test]
