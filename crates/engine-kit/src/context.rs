@@ -16,7 +16,7 @@ use crate::value::{Value, ValueId, Vote};
 /// How a fixed set of voters decides the values of slots.
 ///
 /// The rules run only at voters. `Self` is their volatile state, which begins as its default after each restart. After a
-/// membership change, the durable state and the undecided slots begin anew too.
+/// membership change, and when a new coordinator has committed its first entry, the durable state and the undecided slots begin anew too.
 ///
 /// Safety must survive lost, duplicated and reordered messages. Progress needs no retries: the kit retransmits messages, copies
 /// decisions between nodes, and calls [`recover`](Self::recover) if that is not enough.

@@ -2,6 +2,7 @@
 
 mod catch_up;
 mod election;
+mod epoch;
 mod inbox;
 mod membership;
 mod proposals;
@@ -39,6 +40,8 @@ pub struct Kit<R: Rules> {
     rules: R,
     cx: Context<R>,
     members: Members,
+    // The commit index at which the rules have begun.
+    rules_since: LogIndex,
     election: Election,
     proposals: Proposals,
     links: BTreeMap<NodeId, Link<Item<R::Message>>>,
@@ -159,6 +162,9 @@ impl<R: Rules> Protocol for Kit<R> {
     }
 
     fn changeable_members(&self) -> Result<Arc<Membership>, Rejection> {
+        if self.awaits_epoch() {
+            return Err(Rejection::NotReady);
+        }
         if self.is_changing() { Err(Rejection::ChangePending) } else { Ok(self.config().clone()) }
     }
 
@@ -193,7 +199,7 @@ impl<R: Rules> Kit<R> {
             Body::Fetch { request, first } => self.on_fetch(from, request, first),
             _ if self.loading.is_some() => {}
             Body::Fetched { request, entries } => self.on_fetched(request, &entries),
-            _ if version != self.config().version => {}
+            _ if version != self.version() => {}
             Body::PreVote { round } => self.on_pre_vote(from, round),
             Body::PreVoteGranted { round } => self.on_pre_vote_granted(from, round),
             Body::TimeoutNow { ballot } if ballot == self.election.ballot => self.claim(),
@@ -245,7 +251,7 @@ impl<R: Rules> Kit<R> {
     }
 
     fn send(&mut self, to: NodeId, body: Body<R::Message>) {
-        let (lane, version) = (body.lane(), self.config().version);
+        let (lane, version) = (body.lane(), self.version());
         self.output.messages.push(Outgoing { to, lane, after: WriteId(0), message: Message { version, body } });
     }
 

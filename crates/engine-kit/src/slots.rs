@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use consensus_api::{Ballot, Entry, Era, LogIndex, NodeId, Payload};
+use consensus_api::{Ballot, Entry, LogIndex, NodeId, Payload};
 use engine_core::log_writer::LogWriter;
 
 use crate::value::{Value, ValueId, Vote};
@@ -24,12 +24,13 @@ pub(crate) struct Slots {
     pub(crate) stored_in_step: usize,
     // The decisions that have overtaken their values.
     early: BTreeMap<LogIndex, ValueId>,
-    era: Era,
+    // The round of the epoch. Entries count their rounds from there, because `recover` skips entries of lower rounds.
+    first_round: u64,
 }
 
 impl Slots {
-    pub(crate) fn new(commit: LogIndex, era: Era) -> Slots {
-        Slots { commit, last_command: commit, awaited: commit, era, ..Slots::default() }
+    pub(crate) fn new(commit: LogIndex, first_round: u64) -> Slots {
+        Slots { commit, last_command: commit, awaited: commit, first_round, ..Slots::default() }
     }
 
     pub(crate) fn last(&self) -> LogIndex {
@@ -44,7 +45,7 @@ impl Slots {
     pub(crate) fn load(&mut self, entry: &Entry) {
         let ballot = match entry.ballot.node {
             NodeId::NONE => Vote::DECIDED,
-            node => Ballot::new(entry.ballot.round_in_era(), node),
+            node => Ballot::new(entry.ballot.round.saturating_sub(self.first_round), node),
         };
         if entry.index > self.commit {
             self.insert(Vote { slot: entry.index, ballot, value: Value::of_entry(entry) });
@@ -88,7 +89,7 @@ impl Slots {
     }
 
     fn store(&mut self, vote: Vote, ballot: Ballot) {
-        let ballot = Ballot::new(self.era.first_ballot().round + ballot.round, ballot.node);
+        let ballot = Ballot::new(self.first_round + ballot.round, ballot.node);
         let (log_time, payload) = (vote.value.log_time, Payload::clone(&vote.value.payload));
         self.stored_in_step += 1;
         self.writer.put(Arc::new(Entry { index: vote.slot, ballot, log_time, payload }));
@@ -122,13 +123,13 @@ impl Slots {
         self.early = self.early.split_off(&base.next());
     }
 
-    /// Removes all slots above the commit index, also from the disk.
-    pub(crate) fn clear(&mut self) {
+    /// Removes all slots above the commit index, also from the disk, and continues in the epoch of this round.
+    pub(crate) fn clear(&mut self, first_round: u64) {
         self.writer.remove_from(self.commit.next());
         *self = Slots {
             writer: std::mem::take(&mut self.writer),
             stored_in_step: self.stored_in_step,
-            ..Slots::new(self.commit, self.era)
+            ..Slots::new(self.commit, first_round)
         };
     }
 }

@@ -49,7 +49,15 @@ impl Value {
     pub fn id(&self) -> ValueId {
         let pending_from = if let Payload::Hedged { serial, .. } = *self.payload { serial.pending_from } else { 0 };
         let log_time = Some(self.log_time).filter(|_| !self.is_noop());
-        ValueId { log_time, request: self.payload.request_id(), pending_from }
+        ValueId { log_time, request: self.request(), pending_from }
+    }
+
+    /// Returns the request that tells this value from others. An epoch takes the sequence number that no request has.
+    fn request(&self) -> Option<RequestId> {
+        match *self.payload {
+            Payload::Leader(epoch) => Some(RequestId { origin: epoch.ballot.node, boot: epoch.boot, sequence: 0 }),
+            _ => self.payload.request_id(),
+        }
     }
 
     pub(crate) fn new(payload: Payload, log_time: LogTime) -> Value {
@@ -85,6 +93,7 @@ impl Vote {
 impl fmt::Debug for ValueId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.request {
+            Some(request) if request.sequence == 0 => write!(f, "leader:{}", request.origin),
             Some(request) => write!(f, "{request}"),
             None => f.write_str(if self.is_noop() { "noop" } else { "tick" }),
         }

@@ -129,6 +129,9 @@ impl<R: Rules> Kit<R> {
             self.proposals.on_snapshot(base, duplicates);
             if members.latest.version > self.config().version {
                 self.enter_config(members);
+            } else if members.epoch != self.members.applied.epoch {
+                self.members.applied.epoch = members.epoch;
+                self.restart_rules();
             }
             self.fetch();
         }

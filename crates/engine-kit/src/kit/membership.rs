@@ -71,15 +71,10 @@ impl<R: Rules> Kit<R> {
                 self.cx.peers.forget(*node);
             }
         }
-        let cx = &mut self.cx;
-        cx.slots.clear();
-        cx.voters = applied.latest.all_voters().collect();
-        *cx.state_mut() = R::State::default();
-        (self.rules, cx.held, cx.ready, self.links, self.inbox, self.loading) = Default::default();
-        self.members = Members::new(applied, cx.slots.writer.next_write());
+        self.cx.voters = applied.latest.all_voters().collect();
+        self.members = Members::new(applied, self.cx.slots.writer.next_write());
         self.output.connected_peers = Some(self.members.connected.clone());
-        self.proposals.retry_all();
-        self.send_heartbeats();
+        self.restart_rules();
     }
 
     /// Notices when the change has settled, and later disconnects the removed members.

@@ -46,6 +46,8 @@ pub(super) struct Proposals {
     next_number: u64,
     fence: Option<RequestId>,
     change: Option<RequestId>,
+    // The slot in which this coordinator has proposed its epoch, until that slot is committed.
+    epoch_slot: Option<LogIndex>,
 }
 
 impl Proposals {
@@ -125,13 +127,14 @@ impl Proposals {
     }
 
     pub(super) fn on_coordinator_changed(&mut self) {
+        self.epoch_slot = None;
         self.remove_where(|proposal| proposal.number.is_none());
         self.queue.extend(std::mem::take(&mut self.forwarded).into_keys());
     }
 
     /// Queues all values again, because their slots are void.
     pub(super) fn retry_all(&mut self) {
-        (self.slots, self.forwarded) = Default::default();
+        (self.slots, self.forwarded, self.epoch_slot) = Default::default();
         self.queue = self.pending.keys().copied().collect();
     }
 
@@ -168,6 +171,7 @@ impl<R: Rules> Kit<R> {
                 self.proposals.change = Some(id);
                 self.proposals.push(id, value, None);
             }
+            _ if self.awaits_epoch() => return Err(Rejection::Busy),
             // The next tick replaces a tick that is lost.
             Payload::Tick | Payload::Noop | Payload::Leader(_) => _ = self.propose(value).ok_or(Rejection::Busy)?,
         }
@@ -206,6 +210,13 @@ impl<R: Rules> Kit<R> {
 
     /// Gives the queued values to the rules, or else to the coordinator.
     pub(super) fn dispatch_proposals(&mut self) {
+        if self.awaits_epoch() {
+            let is_open = self.proposals.epoch_slot.is_some_and(|slot| slot > self.cx.committed());
+            if self.cx.is_coordinator() && self.runs_rules() && !is_open && !self.catch_up.is_far_behind {
+                self.proposals.epoch_slot = self.propose(self.next_epoch());
+            }
+            return;
+        }
         if self.proposals.queue.is_empty() || self.is_disk_behind() {
             return;
         }

@@ -60,6 +60,10 @@ impl<R: Rules> Kit<R> {
             self.proposals.on_committed(self.cx.committed(), &value);
             match &*value.payload {
                 Payload::Membership { membership, .. } => self.on_change_committed(membership),
+                Payload::Leader(epoch) => {
+                    self.members.applied.epoch = Some(*epoch);
+                    self.restart_rules();
+                }
                 Payload::StopSign { membership, .. } => self.has_stopped = membership.version == self.config().version,
                 _ => {}
             }
@@ -82,9 +86,9 @@ impl<R: Rules> Kit<R> {
         self.link(to).push(item, last_slot, now);
     }
 
-    /// Returns whether a peer keeps up, and has this node's configuration.
+    /// Returns whether a peer keeps up, and has this node's version of the rules.
     pub(super) fn is_in_step(&self, peer: NodeId) -> bool {
-        !self.cx.is_suspected(peer) && self.cx.peers.get(peer).is_some_and(|it| it.version == self.config().version)
+        !self.cx.is_suspected(peer) && self.cx.peers.get(peer).is_some_and(|it| it.version == self.version())
     }
 
     pub(super) fn flush_links(&mut self) {
@@ -195,11 +199,11 @@ impl<R: Rules> Kit<R> {
         if !was_heard {
             self.send_heartbeat(from);
         }
-        if version == self.config().version {
+        if version == self.version() {
             self.cx.slots.await_slot(heartbeat.awaited);
         }
         // In these cases no message of the rules will bring the entries.
-        if version > self.config().version || !self.is_voter() {
+        if version > self.version() || !self.is_voter() {
             self.fetch();
         }
     }
