@@ -223,6 +223,8 @@ pub enum Input<M> {
         id: RequestId,
         /// The new members, with the version of the current configuration.
         target: Arc<Membership>,
+        /// Whether a working voter may lose its vote while another is down. The new voters must have a quorum anyway.
+        is_forced: bool,
     },
     /// Transfer leadership. Completes when another node leads; rejected if no node takes over in time.
     TransferLeadership {
@@ -319,7 +321,7 @@ impl<M> Input<M> {
             Input::Propose { id, data } => Input::Propose { id, data },
             Input::Read { id, mode } => Input::Read { id, mode },
             Input::SetTickInterval { every } => Input::SetTickInterval { every },
-            Input::ChangeMembership { id, target } => Input::ChangeMembership { id, target },
+            Input::ChangeMembership { id, target, is_forced } => Input::ChangeMembership { id, target, is_forced },
             Input::TransferLeadership { id, to } => Input::TransferLeadership { id, to },
             Input::SwitchEngine { id, to } => Input::SwitchEngine { id, to },
             Input::Abandon { ids, fence } => Input::Abandon { ids, fence },

@@ -103,7 +103,7 @@ pub use read_mode::ReadMode;
 pub use record::{RECORD_ENTRIES_MAX, Record, records};
 pub use rejection::{Rejected, Rejection};
 pub use replicated_log::{
-    Applied, Event, EventStream, Permit, ReplicaStatus, ReplicatedLog, RequestError, Stalls, StatusPredicate,
+    Applied, Event, EventStream, Forced, Permit, ReplicaStatus, ReplicatedLog, RequestError, Stalls, StatusPredicate,
     Unconditional,
 };
 pub use snapshot::{SnapshotFile, SnapshotId, SnapshotManifest, SnapshotStore};

@@ -9,10 +9,12 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use crate::ids::NodeId;
 use crate::membership::{MEMBERS_MAX, Membership};
 use crate::rejection::Rejection;
+use crate::timing::Timing;
 use crate::write_quorum::WriteQuorum;
 
 /// The maximum length of a member's `host:port` address, in bytes.
@@ -20,6 +22,14 @@ pub const ADDRESS_BYTES_MAX: usize = 300;
 /// The maximum number of entries by which a learner may lag and still become a voter. It can catch up on this many
 /// entries within a few round trips. Until then it would enlarge the quorum without helping to reach it.
 pub const LEARNER_LAG_MAX: u64 = 1024;
+
+/// A voter has this many election timeouts to show that it works. That is time for a restart, or for a slow disk's sync.
+const CONFIRMATION_TIMEOUTS: u32 = 4;
+
+/// Returns how long a leader waits for a voter to store a new entry, before it counts that voter as down.
+pub fn confirmation_timeout(timing: &Timing) -> Duration {
+    timing.election_timeout.saturating_mul(CONFIRMATION_TIMEOUTS)
+}
 
 /// Checks whether `target` may follow `current`.
 ///
@@ -149,6 +159,23 @@ pub fn check_live(
         return Ok(());
     }
     Err(Rejection::NoLiveMajority { voters, responding })
+}
+
+/// Checks that no working voter loses its vote while a voter that is down keeps its own. The cluster would tolerate fewer
+/// failures than it could, so the operator has probably named the wrong node.
+///
+/// # Errors
+/// [`Rejection::VoterDown`].
+pub fn check_working_voters(
+    current: &Membership,
+    target: &Membership,
+    works: impl Fn(NodeId) -> bool,
+) -> Result<(), Rejection> {
+    let working = current.voters.difference(&target.voters).find(|node| works(**node));
+    match working.zip(target.voters.iter().find(|node| !works(**node))) {
+        Some((&working, &down)) => Err(Rejection::VoterDown { down, working }),
+        None => Ok(()),
+    }
 }
 
 /// Returns the nodes that are voters in `target` but not in `current`, in order of id.

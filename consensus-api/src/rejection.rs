@@ -75,7 +75,7 @@ pub enum Rejection {
         /// The number of entries by which the learner lags.
         behind: u64,
     },
-    /// Too few of the new voters are active to form a quorum, so the cluster could not even undo the change.
+    /// Too few of the new voters have stored an entry since the request arrived, so the cluster could not even undo the change.
     #[error("only {responding} of the {voters} new voters responded; start the others, or remove dead nodes first")]
     NoLiveMajority {
         /// The number of new voters.
@@ -164,4 +164,15 @@ pub enum Rejection {
     /// The [`Permit`](crate::Permit) of the request has ended.
     #[error("the caller has lost the permission for this request while it waited; repeat it as an admin")]
     NotPermitted,
+    /// The change is not forced, and would take the vote of a working node while another voter is down.
+    #[error(
+        "voter {down} is down or cannot store entries, and the change would take the vote of node {working}, which \
+         works; start, replace or remove node {down} first, or force the change"
+    )]
+    VoterDown {
+        /// A voter that would stay, and has stored no new entry in time.
+        down: NodeId,
+        /// A voter that has stored it, and would be removed or demoted.
+        working: NodeId,
+    },
 }

@@ -23,6 +23,26 @@ pub trait Permit: Sync {
     /// # Errors
     /// [`Rejection::NotPermitted`] ends the request. After [`Rejection::NotReady`] the permit is asked again.
     async fn check(&self) -> Result<(), Rejection>;
+
+    /// Returns whether a membership change may proceed despite [`Rejection::VoterDown`].
+    fn is_forced(&self) -> bool {
+        false
+    }
+}
+
+/// A [`Permit`] that never ends, and [forces](Permit::is_forced) a membership change.
+#[derive(Clone, Copy, Debug)]
+pub struct Forced;
+
+#[async_trait]
+impl Permit for Forced {
+    async fn check(&self) -> Result<(), Rejection> {
+        Ok(())
+    }
+
+    fn is_forced(&self) -> bool {
+        true
+    }
 }
 
 /// A [`Permit`] that never ends.
@@ -221,9 +241,9 @@ pub trait ReplicatedLog: Send + Sync {
     /// If they have changed since, or change in the meantime,
     /// the result is [`Rejection::MembershipChanged`].
     ///
-    /// Waits up to `timeout` for an election, another change, or a lagging learner, but only a few seconds for a
-    /// majority of the new voters to respond ([`Rejection::NoLiveMajority`]). After an error, steps that were already
-    /// taken stay in effect: check the members before you retry.
+    /// Waits up to `timeout` for an election, another change, or a lagging learner. The voters have four election
+    /// timeouts to show that they work ([`Rejection::NoLiveMajority`], [`Rejection::VoterDown`]). After an error, steps
+    /// that were already taken stay in effect: check the members before you retry.
     async fn change_membership(&self, target: Arc<Membership>, timeout: Duration) -> Result<LogIndex, RequestError> {
         self.change_membership_while(&Unconditional, target, timeout).await
     }

@@ -157,7 +157,7 @@ impl ApplyQueue {
     }
 
     /// Returns the last index that is both committed and durable in this node's log.
-    fn durable_through(&self) -> LogIndex {
+    pub fn durable_through(&self) -> LogIndex {
         self.first_volatile().map_or(self.commit, |volatile| volatile.previous().min(self.commit))
     }
 

@@ -45,7 +45,12 @@ pub struct Proposal {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum AdminRequest {
     /// Change to these members.
-    ChangeMembership(Arc<Membership>),
+    ChangeMembership {
+        /// The new members.
+        target: Arc<Membership>,
+        /// Whether a working voter may lose its vote while another is down.
+        is_forced: bool,
+    },
     /// Transfer leadership to this voter, or to the most up-to-date voter if `None`.
     TransferLeadership(Option<NodeId>),
     /// Switch to this engine.

@@ -1,8 +1,8 @@
 //! Probes tell a node which voters it can reach and what state they are in.
 //!
 //! A probe changes no ballot, restarts no election timer and renews no lease, so it cannot disturb a leader or delay an
-//! election. Safety never depends on a probe: it only decides when a node campaigns, resumes its leadership or
-//! transfers it, and each of these is safe at any time.
+//! election. Safety never depends on a probe: it only decides when a node campaigns, resumes its leadership,
+//! transfers it or proposes a change, and each of these is safe at any time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -27,6 +27,10 @@ pub enum Probe {
     Measure(Measure),
     /// Responds to [`Probe::Measure`].
     Measurement(Box<Measurement>),
+    /// Asks the receiver to report when this entry is committed and on its disk.
+    Confirm(LogIndex),
+    /// Responds to [`Probe::Confirm`].
+    Confirmed(LogIndex),
 }
 
 /// A node's round trip to each peer that responds to it.

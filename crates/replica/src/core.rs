@@ -133,6 +133,11 @@ impl<E: Engine> Core<E> {
         &self.engine
     }
 
+    /// Returns the engine, for a call that is no [`Input`].
+    pub fn engine_mut(&mut self) -> &mut E {
+        &mut self.engine
+    }
+
     /// Returns the highest index that was reported as applied or installed.
     pub fn applied(&self) -> LogIndex {
         self.applied

@@ -54,7 +54,7 @@ pub(crate) enum Request {
     Propose { id: RequestId, data: bytes::Bytes, deadline: MonoTime },
     ProposeWithEarlyReply { id: RequestId, data: bytes::Bytes, deadline: MonoTime },
     Read { id: RequestId, mode: ReadMode },
-    ChangeMembership { id: RequestId, target: Arc<Membership> },
+    ChangeMembership { id: RequestId, target: Arc<Membership>, is_forced: bool },
     TransferLeadership { id: RequestId, to: Option<NodeId> },
     SwitchEngine { id: RequestId, to: EngineName },
     Campaign,
@@ -455,7 +455,7 @@ impl<E: Engine> Driver<E> {
                 Input::Propose { id, data: consensus_api::Data(data) }
             }
             Request::Read { id, mode } => Input::Read { id, mode },
-            Request::ChangeMembership { id, target } => Input::ChangeMembership { id, target },
+            Request::ChangeMembership { id, target, is_forced } => Input::ChangeMembership { id, target, is_forced },
             Request::TransferLeadership { id, to } => Input::TransferLeadership { id, to },
             Request::SwitchEngine { id, to } => Input::SwitchEngine { id, to },
             Request::Campaign => Input::Campaign,

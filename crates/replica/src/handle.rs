@@ -51,6 +51,8 @@ pub struct Replica {
     pub(crate) node: NodeId,
     /// How long one attempt of a repeatable request waits.
     pub(crate) attempt_timeout: Duration,
+    /// The duration of one attempt at a request for which the leader may first ask the voters.
+    pub(crate) admin_timeout: Duration,
     pub(crate) requests: mpsc::Sender<Request>,
     pub(crate) digests: runtime::worker::SyncSender<Option<DigestReply>>,
     pub(crate) pending: Arc<Pending>,

@@ -171,6 +171,7 @@ pub fn start<E: Engine>(config: ReplicaConfig, parts: Parts) -> Result<Replica, 
     let (node, boot, engines) = (engine.node, engine.boot, engine.order(E::ENGINES));
     let settings = settings.staggered(node);
     let attempt_timeout = ATTEMPT_TIMEOUT_MARGIN + engine.timing.election_timeout;
+    let admin_timeout = attempt_timeout + consensus_api::membership_change::confirmation_timeout(&engine.timing);
     let silence = QuorumSilence::new(engine.timing.clone());
     let snapshot_error = |error: StoreError| ReplicaError::Snapshots(error.into());
     let installed = parts.snapshots.installed().map_err(snapshot_error)?;
@@ -242,7 +243,17 @@ pub fn start<E: Engine>(config: ReplicaConfig, parts: Parts) -> Result<Replica, 
     };
     let driver = runtime::spawn(driver.run());
     runtime::spawn(supervise(driver, transport, workers, shutdown, pending.clone(), stopped_sender, receiver_task));
-    Ok(Replica { engines, node, attempt_timeout, requests: request_sender, digests, pending, shared, stopped })
+    Ok(Replica {
+        engines,
+        node,
+        attempt_timeout,
+        admin_timeout,
+        requests: request_sender,
+        digests,
+        pending,
+        shared,
+        stopped,
+    })
 }
 
 /// The threads beside the engine's task, and the channels to them.

@@ -19,6 +19,7 @@ fn respond(founders: &[FounderReply], restored_from: Option<u128>) -> MemberAdde
     let cluster = InitialCluster::new(members, restored_from.map(SnapshotId)).cluster_id();
     MemberAddedReply {
         members: MembersReply {
+            removed: Vec::new(),
             version: 7,
             changing: false,
             leader_id: Some(1),

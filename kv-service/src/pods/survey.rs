@@ -140,8 +140,9 @@ impl Pod {
         }
     }
 
+    /// The removal is forced, because the member's pod or volume goes away even if another voter is down.
     pub(super) async fn remove(&self, endpoint: &str, id: u64) -> Result<(), HttpError> {
-        self.call::<MembersReply>(endpoint, Method::DELETE, &format!("/v1/members/{id}"), CHANGE_TIMEOUT)
+        self.call::<MembersReply>(endpoint, Method::DELETE, &format!("/v1/members/{id}?force=1"), CHANGE_TIMEOUT)
             .await
             .map(drop)
     }

@@ -38,8 +38,14 @@ type Shared = Arc<Mutex<Cluster>>;
 impl Fake {
     pub(crate) fn start() -> Fake {
         let members = (1..=3).map(|id| member(id, true, COMMITTED)).collect();
-        let members =
-            MembersReply { version: 3, changing: false, leader_id: Some(1), cluster_id: "c".repeat(32), members };
+        let members = MembersReply {
+            version: 3,
+            changing: false,
+            leader_id: Some(1),
+            cluster_id: "c".repeat(32),
+            members,
+            removed: Vec::new(),
+        };
         let cluster = Cluster { members, pace: COMMITTED, errors: VecDeque::new(), asked: Vec::new() };
         let state: Shared = Arc::new(Mutex::new(cluster));
         let changes = Router::new()
@@ -87,6 +93,7 @@ impl Cluster {
 
     fn drop_member(&mut self, id: u64) -> bool {
         let at = self.position(id);
+        self.members.removed.extend(at.map(|_| id));
         at.map(|at| self.members.members.remove(at)).is_some()
     }
 }

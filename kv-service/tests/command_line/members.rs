@@ -62,7 +62,7 @@ fn each_change_prints_every_step_once() {
         (None, "members promote 3", "node 3 votes already; version 3: voters 1 2 3\n", "", 0),
         (None, "members demote 3", "node 3 is a learner; version 4: voters 1 2, learners 3\n", "", 1),
         (None, "members remove 3", "node 3 is removed; version 4: voters 1 2\n", "", 1),
-        (None, "members remove 9", "node 9 is removed already; version 3: voters 1 2 3\n", "", 0),
+        (None, "members remove 9 --force", "node 9 is removed already; version 3: voters 1 2 3\n", "", 0),
         (
             None,
             "members remove 1",
@@ -114,6 +114,7 @@ fn a_temporary_error_is_retried_and_any_other_ends_the_command() {
     for (refusal, line, expected) in [
         (None, "members add 3 127.0.0.1:7003 --store 5e", "IdInUse"),
         (Some(ErrorCode::NoLiveMajority), "members remove 3", "this is NoLiveMajority; do something else"),
+        (None, "members remove 9", "node 9 is not a member"),
         (Some(ErrorCode::BadInput), "members remove 2", "BadInput"),
         (None, "members promote 9", "node 9 is not a member"),
         (None, "members demote 9", "node 9 is not a member"),

@@ -60,6 +60,8 @@ pub const REDIRECT_PARAMETER: &str = "redirect";
 /// The query parameter of a put that, if `1`, ties the key to the request's session: the key is deleted when the
 /// session ends.
 pub const EPHEMERAL_PARAMETER: &str = "ephemeral";
+/// The query parameter that lets a working voter be removed while another voter is down.
+pub const FORCE_PARAMETER: &str = "force";
 /// The query parameter for the key prefix of a scan or a watch.
 pub const PREFIX_PARAMETER: &str = "prefix";
 /// The query parameter for the start of a scan's range, inclusive.

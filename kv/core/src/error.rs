@@ -207,7 +207,7 @@ fn code_of(rejection: &Rejection) -> ErrorCode {
         Rejection::MembershipChanged { .. } => ErrorCode::MembersChanged,
         Rejection::NotPermitted => ErrorCode::Forbidden,
         Rejection::ChangePending => ErrorCode::ChangePending,
-        Rejection::NoLiveMajority { .. } => ErrorCode::NoLiveMajority,
+        Rejection::NoLiveMajority { .. } | Rejection::VoterDown { .. } => ErrorCode::NoLiveMajority,
         Rejection::LearnerLags { .. } => ErrorCode::LearnerLags,
         // With this code, clients try another node.
         Rejection::NoQuorum { .. } | Rejection::StateMachineLags { .. } => ErrorCode::NoQuorum,

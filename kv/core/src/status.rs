@@ -3,6 +3,7 @@
 mod leader;
 mod readiness;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -57,6 +58,14 @@ impl Status {
     /// Returns the members in `engine` and their progress. If this node knows that it was removed, the list omits it.
     pub fn members(&self, engine: &EngineStatus) -> Vec<MemberReply> {
         self.backend.members(engine)
+    }
+
+    /// Returns the nodes that have voted or were members before the latest change, and that `engine` does not list.
+    pub fn removed_members(&self, engine: &EngineStatus) -> Vec<NodeId> {
+        let applied = self.backend.applied_members();
+        let recent = applied.previous.iter().chain([&applied.latest]).flat_map(|it| it.members.keys());
+        let known = BTreeSet::from_iter(recent.chain(applied.voted.keys()).copied());
+        known.into_iter().filter(|node| !engine.membership.contains(*node)).collect()
     }
 
     /// Returns the HTTP address of this node or of a connected peer; see

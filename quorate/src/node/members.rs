@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{MemberChange, NodeId, ReadMode, ReplicatedLog, RequestError};
+use consensus_api::{Forced, MemberChange, NodeId, Permit, ReadMode, ReplicatedLog, RequestError, Unconditional};
 use replica::{ChangeError, StableMembers};
 use runtime::time::Instant;
 
@@ -47,8 +47,8 @@ impl<M> Node<M> {
     /// Removes a voter or a learner, whether or not it is running. Does nothing if the node is not a member.
     ///
     /// # Errors
-    /// Fails if the node is the last voter, if too few of the remaining voters respond, or if the change is not
-    /// committed within a minute.
+    /// Fails if the node is the last voter, if too few of the remaining voters work, if the node is a working voter
+    /// while another voter is down, or if the change is not committed within a minute.
     pub async fn remove(&self, node: NodeId) -> Result<(), MembershipError> {
         self.change_members(&[MemberChange::Remove(node)]).await
     }
@@ -60,12 +60,25 @@ impl<M> Node<M> {
     /// Fails if a change does not fit the current members, if the result is unsafe, or if the change is not committed
     /// within a minute.
     pub async fn change_members(&self, changes: &[MemberChange]) -> Result<(), MembershipError> {
+        self.change_with(&Unconditional, changes).await
+    }
+
+    /// Works like [`change_members`](Node::change_members), but also takes the vote of a working node while another voter
+    /// is down.
+    ///
+    /// # Errors
+    /// The errors of that function. In particular, the new voters must have a quorum.
+    pub async fn force_change_members(&self, changes: &[MemberChange]) -> Result<(), MembershipError> {
+        self.change_with(&Forced, changes).await
+    }
+
+    async fn change_with(&self, permit: &dyn Permit, changes: &[MemberChange]) -> Result<(), MembershipError> {
         let shared = &self.shared;
         let change = async {
             let members = shared.stable_members().await?;
             // The read has brought this node up to date, perhaps with its own removal.
             shared.check_not_removed()?;
-            match members.change(changes).await {
+            match members.change_while(permit, changes).await {
                 Ok(()) => Ok(Ok(())),
                 Err(ChangeError::Member(error)) => Ok(Err(error)),
                 Err(ChangeError::Request(error)) => Err(error),

@@ -264,9 +264,16 @@ impl<P: Protocol> ProtocolNode<P> {
         self.step(Input::Propose { id: self.request(sequence), data: Data::from("value") });
     }
 
-    /// Requests a membership change to `target`. `sequence` is the sequence number of the request's id.
+    /// Requests a membership change to `target`. A leader proposes it without asking the voters whether they work.
+    /// `sequence` is the sequence number of the request's id.
     pub fn change(&mut self, sequence: u64, target: Membership) {
-        self.step(Input::ChangeMembership { id: self.request(sequence), target: Arc::new(target) });
+        let (id, target) = (self.request(sequence), Arc::new(target));
+        self.engine.step(self.now, Input::Tick);
+        if self.role() != Role::Leader {
+            return self.step(Input::ChangeMembership { id, target, is_forced: true });
+        }
+        self.engine.change_without_confirmation(id, target);
+        self.take();
     }
 
     /// Requests a leadership transfer to node `to`, or to a node of the engine's choice if `to` is `None`. `sequence`

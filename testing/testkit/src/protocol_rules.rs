@@ -54,6 +54,11 @@ pub trait ProtocolMessages: Sized {
     /// Builds the vote of a node with this disk.
     fn vote(candidate: Ballot, disk: &Disk) -> Message<Self>;
 
+    /// Builds the acknowledgement that a new leader needs before it appends entries, if the protocol has one.
+    fn new_leader_acknowledgement(_leader: Ballot) -> Option<Message<Self>> {
+        None
+    }
+
     /// Builds the message with which a node rejects the ballot `rejected`, because it has promised the ballot
     /// `promised`.
     fn nack(rejected: Ballot, promised: Ballot) -> Message<Self>;
@@ -136,6 +141,9 @@ pub(super) fn elect<M: ProtocolMessages>(node: &mut NodeOf<M>) {
     node.serve_log_reads();
     node.receive(2, M::vote(node.ballot(), &Disk::default()));
     assert_eq!(node.role(), Role::Leader);
+    if let Some(acknowledgement) = M::new_leader_acknowledgement(node.ballot()) {
+        [2, 3].into_iter().for_each(|peer| node.receive(peer, acknowledgement.clone()));
+    }
 }
 
 /// Returns node 1 as the leader of ballot 1.1, with its first entry committed. Round 1 has just begun, and no peer has

@@ -111,6 +111,7 @@ impl<P: Protocol> ProtocolEngine<P> {
     /// ballots, and the deferred commands. Returns the reason if the protocol has refused one of them.
     /// No new command may overtake it then.
     pub(super) fn append_earlier_commands(&mut self) -> Result<(), Rejection> {
+        self.check_confirmation();
         if let Some((id, request)) = self.deferred.admin.take() {
             let outcome = self.execute_admin(id, request);
             self.reject_if_failed(id, outcome);

@@ -10,6 +10,7 @@
 //! ```
 
 mod admin;
+mod confirmation;
 mod deferred;
 mod direct_acks;
 mod hedged;
@@ -26,6 +27,7 @@ use consensus_api::{
 };
 use serde::{Deserialize, Serialize};
 
+use self::confirmation::Confirmations;
 use self::deferred::DeferredCommands;
 use self::direct_acks::DirectAcks;
 use self::hedged::HedgedCommands;
@@ -83,6 +85,7 @@ pub struct ProtocolEngine<P: Protocol> {
     forward_queue: ForwardQueue,
     kept: KeptCommands,
     deferred: DeferredCommands,
+    confirmations: Confirmations,
     hedged: HedgedCommands,
     // The requests that this node has seen as the leader of a ballot. Kept after it has stepped down.
     seen: (Ballot, RequestDedup),
@@ -144,6 +147,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
             forward_queue: ForwardQueue::default(),
             kept: KeptCommands::default(),
             deferred: DeferredCommands::default(),
+            confirmations: Confirmations::default(),
             hedged,
             seen: (leads_in, RequestDedup::default()),
             seen_before_switch: None,
@@ -206,8 +210,8 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
             Input::Abandon { ids, fence } => self.on_abandon(&ids, fence),
             Input::Read { id, mode } => self.on_read(id, mode),
             Input::SetTickInterval { every } => self.ticker.set_interval(every),
-            Input::ChangeMembership { id, target } => {
-                self.on_admin_request(id, AdminRequest::ChangeMembership(target));
+            Input::ChangeMembership { id, target, is_forced } => {
+                self.on_admin_request(id, AdminRequest::ChangeMembership { target, is_forced });
             }
             Input::TransferLeadership { id, to } => self.on_admin_request(id, AdminRequest::TransferLeadership(to)),
             Input::SwitchEngine { id, to } => self.on_admin_request(id, AdminRequest::SwitchEngine(to)),
@@ -242,6 +246,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
         let ProtocolOutput { write, commit_index, mut log_read, snapshots, connected_peers, .. } = output;
         self.apply_queue.commit_through(commit_index);
         self.effects.reads_ready.extend(self.reads.complete_delegated(self.apply_queue.committed()));
+        self.report_confirmed();
         self.release_held_entries();
         log_read.extend(self.apply_queue.emit(&self.config.limits, &mut self.effects.committed));
         self.report_position();
@@ -270,6 +275,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
             .min(of_reads)
             .min(self.tick_deadline())
             .min(self.transfer_deadline())
+            .min(self.confirmations.deadline())
             .min(self.quorum_probe_deadline())
             .min(self.suspicion_deadline())
             .min(self.local_reads.as_ref().map_or(MonoTime::NEVER, |local| local.deadline()))
@@ -364,6 +370,7 @@ impl<P: Protocol> ProtocolEngine<P> {
             }
             self.apply_queue.written(write);
             self.acknowledge_write(write);
+            self.find_confirmation_tick(write);
             self.disk.record_write(write.id, self.now);
             self.ticker.observe_write(write, self.now);
         }
@@ -428,7 +435,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         let abandoned = self.forward_queue.abandon(leader);
         self.effects.rejected.extend(abandoned);
         self.reads.end_delegation(self.config.limits.reads_max);
-        if let Some((id, _)) = self.deferred.admin.take() {
+        for id in self.deferred.admin.take().map(|(id, _)| id).into_iter().chain(self.confirmations.abort()) {
             self.reject_if_failed(id, Err(Rejection::NotLeader { leader }));
         }
         if before.ballot.round != ballot.round {

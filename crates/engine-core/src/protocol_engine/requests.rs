@@ -67,7 +67,7 @@ impl<P: Protocol> ProtocolEngine<P> {
             Forwarded::Report { ballot, committed, missing } => self.kept.on_report(ballot, committed, missing),
             Forwarded::Admin { ballot, id, request } => {
                 if self.seen_in(ballot).is_some_and(|seen| seen.first_seen(id)) {
-                    let outcome = self.check_leads(ballot).and_then(|()| self.execute_admin(id, request));
+                    let outcome = self.check_leads(ballot).and_then(|()| self.begin_admin(id, request));
                     self.reject_if_failed(id, outcome);
                 }
             }

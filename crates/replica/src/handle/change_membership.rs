@@ -27,8 +27,6 @@ use crate::pending::{Awaits, Response};
 
 /// The longest pause between two attempts.
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(500);
-/// How long to retry while no majority of the new voters responds. A node that restarts is back within this time.
-const NO_MAJORITY_MAX: Duration = Duration::from_millis(2500);
 
 /// The progress of a membership change.
 struct ChangeState {
@@ -42,8 +40,6 @@ struct ChangeState {
     unresolved: Option<Membership>,
     /// The next pause for a rejection that takes long to clear.
     pause: Duration,
-    /// When the leader began to report that no majority of the new voters responds.
-    no_majority_since: Option<Instant>,
 }
 
 /// The outcome of one step.
@@ -91,10 +87,7 @@ impl Replica {
                 StepOutcome::Retry(reason) => {
                     // If no time is left for a response, another attempt would turn this rejection into an unknown
                     // outcome.
-                    let attempt_time = 2 * sent_at.elapsed().min(NEW_LEADER_GRACE) + 3 * RETRY_PAUSE;
-                    if state.should_give_up(&reason) {
-                        return Err(state.error_for(reason));
-                    }
+                    let attempt_time = sent_at.elapsed() + sent_at.elapsed().min(NEW_LEADER_GRACE) + 3 * RETRY_PAUSE;
                     self.pause(state.pause_after(&reason), deadline).await;
                     if Instant::now() + attempt_time >= deadline {
                         return Err(state.error_for(reason));
@@ -157,7 +150,7 @@ impl Replica {
         state: &ChangeState,
     ) -> Result<StepOutcome, RequestError> {
         let target = Arc::new(step.clone());
-        let request = |id| Request::ChangeMembership { id, target: target.clone() };
+        let request = |id| Request::ChangeMembership { id, target: target.clone(), is_forced: permit.is_forced() };
         let response = match self.request_if_permitted(permit, state.deadline, request).await {
             Err(RequestError::Rejected(reason)) => Some(Response::Rejected(reason)),
             other => other?,
@@ -186,7 +179,7 @@ impl Replica {
         request: impl Fn(RequestId) -> Request + Sync,
     ) -> Result<Option<Response>, RequestError> {
         permit.check().await?;
-        self.request_leader(deadline, self.attempt_timeout, Awaits::Entry, &request).await
+        self.request_leader(deadline, self.admin_timeout, Awaits::Entry, &request).await
     }
 
     fn current_version(&self) -> u64 {
@@ -207,23 +200,13 @@ impl ChangeState {
             await_version: version,
             unresolved: None,
             pause: RETRY_PAUSE,
-            no_majority_since: None,
         }
-    }
-
-    /// Returns whether to stop after this rejection, because waiting is unlikely to help.
-    fn should_give_up(&mut self, reason: &Rejection) -> bool {
-        if !matches!(reason, Rejection::NoLiveMajority { .. }) {
-            self.no_majority_since = None;
-            return false;
-        }
-        self.no_majority_since.get_or_insert_with(Instant::now).elapsed() >= NO_MAJORITY_MAX
     }
 
     /// Returns the pause before the next attempt. The pause grows for rejections that take long to clear.
     fn pause_after(&mut self, reason: &Rejection) -> Duration {
-        use Rejection::{ChangePending, LearnerLags, NoLiveMajority};
-        if !matches!(reason, ChangePending | LearnerLags { .. } | NoLiveMajority { .. }) {
+        use Rejection::{ChangePending, LearnerLags};
+        if !matches!(reason, ChangePending | LearnerLags { .. }) {
             return RETRY_PAUSE;
         }
         let next = (2 * self.pause).min(RETRY_PAUSE_MAX);
@@ -247,13 +230,9 @@ impl ChangeState {
 
 /// Returns whether the same request may succeed a little later.
 fn is_temporary(reason: &Rejection) -> bool {
-    use Rejection::{
-        Busy, ChangePending, LearnerLags, MembershipChanged, NoLeader, NoLiveMajority, NotLeader, NotReady,
-    };
+    use Rejection::{Busy, ChangePending, LearnerLags, MembershipChanged, NoLeader, NotLeader, NotReady};
     match reason {
-        NotReady | ChangePending | LearnerLags { .. } | NoLiveMajority { .. } | Busy | NoLeader | NotLeader { .. } => {
-            true
-        }
+        NotReady | ChangePending | LearnerLags { .. } | Busy | NoLeader | NotLeader { .. } => true,
         // The rejection came from a stale leader, whose membership is older than this node's.
         MembershipChanged { expected: asked, current } => current < asked,
         _ => false,

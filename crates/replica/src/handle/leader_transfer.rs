@@ -46,10 +46,12 @@ impl Replica {
             let response = tokio::select! {
                 biased;
                 Ok(_) = role.wait_for(|role| is_done(role.leader)) => return Ok(()),
-                response = self.request_leader(deadline, self.attempt_timeout, Awaits::Index, request) => response?,
+                response = self.request_leader(deadline, self.admin_timeout, Awaits::Index, request) => response?,
             };
             match response {
-                Some(Response::Rejected(Rejection::NotReady | Rejection::Busy)) if Instant::now() < deadline => {
+                Some(Response::Rejected(Rejection::NotReady | Rejection::Busy | Rejection::ChangePending))
+                    if Instant::now() < deadline =>
+                {
                     self.pause(RETRY_PAUSE, deadline).await;
                 }
                 // The request was lost, or a third node was elected. Ask the current leader.

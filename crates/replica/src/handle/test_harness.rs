@@ -75,6 +75,7 @@ impl Harness {
             engines: EngineSet::new(const { &[EngineInfo::new("none")] }),
             node: NodeId(1),
             attempt_timeout: ATTEMPT,
+            admin_timeout: ATTEMPT,
             requests,
             digests: runtime::worker::sync_channel(1).0,
             pending: Arc::new(Pending::new(NodeId(1), 1, 64)),
@@ -94,7 +95,7 @@ impl Harness {
 
     pub(crate) async fn next_change(&self) -> (RequestId, Arc<Membership>) {
         match self.next_request().await {
-            Request::ChangeMembership { id, target } => (id, target),
+            Request::ChangeMembership { id, target, .. } => (id, target),
             _ => panic!("not a membership change"),
         }
     }

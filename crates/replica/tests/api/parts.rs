@@ -88,7 +88,7 @@ impl Engine for Solo {
             Input::TransferLeadership { to: Some(to), .. } => {
                 self.snapshots.push(SendSnapshot { to, at_least: LogIndex(1) });
             }
-            Input::ChangeMembership { id, target } => self.change(id, &target),
+            Input::ChangeMembership { id, target, .. } => self.change(id, &target),
             Input::TransferLeadership { id, .. } => {
                 self.rejected.push(Rejected { id, reason: Rejection::Unsupported { what: "this".into() } });
             }

@@ -130,24 +130,22 @@ fn an_inactive_learner_does_not_become_a_voter_even_if_it_has_the_whole_log() {
 }
 
 #[test]
-fn a_change_to_voters_without_an_active_majority_is_rejected() {
-    let mut node = leader_of(&[1, 2, 3, 4], &[]);
-    only_these_respond(&mut node, &[2, 3]);
-    node.change(2, members(1, &[1, 4], &[]));
-    assert_eq!(
-        node.rejections(),
-        [Rejection::NoLiveMajority { voters: 2, responding: 1 }],
-        "the leader counts as active"
-    );
-    node.change(3, members(1, &[3, 4], &[1]));
-    assert_eq!(
-        node.rejections(),
-        [Rejection::NoLiveMajority { voters: 2, responding: 1 }],
-        "the leader will be no voter"
-    );
-    assert_eq!(node.last(), 2, "no change has begun");
-    node.change(4, members(1, &[1, 2, 4], &[]));
-    assert_eq!((node.rejections(), node.last()), (vec![], 3), "two of these three are active");
+fn a_change_to_voters_without_a_working_majority_is_rejected() {
+    let mut cluster = cluster_of(&[1, 2, 3, 4], &[1, 2, 3, 4]);
+    cluster.elect(1);
+    cluster.paused.insert(4);
+    let silent = || vec![Rejection::NoLiveMajority { voters: 2, responding: 1 }];
+    for (target, rejections) in [
+        (members(0, &[1, 4], &[]), silent()),
+        (members(0, &[3, 4], &[1]), silent()),
+        (members(0, &[1, 2, 4], &[]), vec![]),
+    ] {
+        let id = cluster.next_request(1);
+        cluster.node(1).step(Input::ChangeMembership { id, target: target.into(), is_forced: true });
+        cluster.run(1_000);
+        assert_eq!(cluster.node(1).rejections(), rejections);
+    }
+    assert_eq!(cluster.node(1).membership(), members(1, &[1, 2, 4], &[]));
 }
 
 #[test]

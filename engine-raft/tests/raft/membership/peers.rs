@@ -120,7 +120,8 @@ fn a_response_from_before_a_change_does_not_count_for_a_new_disk() {
     let mut node = leader_that_removed_3();
     let mut target = members(2, &[1, 2], &[3]);
     target.members.insert(NodeId(3), Member { address: "node-3:1".into(), store: StoreId(33), priority: 0 });
-    node.engine.step(node.now, Input::ChangeMembership { id: request(1, 3), target: Arc::new(target) });
+    node.engine
+        .step(node.now, Input::ChangeMembership { id: request(1, 3), target: Arc::new(target), is_forced: true });
     for response in [matched(1, 1, 2), heartbeat_reply(1, 1, 1)] {
         node.engine.step(node.now, message_from(3, response));
     }

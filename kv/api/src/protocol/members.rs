@@ -48,6 +48,9 @@ pub struct MembersReply {
     pub cluster_id: String,
     /// All voters and learners.
     pub members: Vec<MemberReply>,
+    /// The ids of all removed voters, and of the learners that the latest change has removed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub removed: Vec<u64>,
 }
 
 /// The body of `POST /v1/members`: adds a member, promotes a learner, or changes a member's address or priority.
@@ -91,6 +94,10 @@ pub struct MemberRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schemars(range(min = 1)))]
     pub replaces: Option<u64>,
+    /// Whether a working voter may be replaced or demoted while another voter is down. The new voters must have a quorum
+    /// anyway.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
     /// The membership version that the change expects. If the membership has changed since, nothing is done.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expect_version: Option<u64>,

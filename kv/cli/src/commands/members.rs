@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressFinish};
-use kv_client::protocol::{ErrorCode, MemberReply, MembersReply};
+use kv_client::protocol::{ErrorCode, MemberReply, MemberRequest, MembersReply};
 use kv_client::{HttpError, Removal};
 
 use super::context::CommandContext;
@@ -35,6 +35,9 @@ pub struct MembersArgs {
     /// How long the whole change may take, in seconds or with a unit
     #[arg(long, global = true, value_name = "TIME", default_value = "600", value_parser = seconds(1..=86_400))]
     timeout: Duration,
+    /// Remove, replace or demote a working voter even if another voter is down; the new voters still need a quorum
+    #[arg(long, global = true)]
+    force: bool,
 }
 
 impl MembersArgs {
@@ -46,7 +49,7 @@ impl MembersArgs {
 pub(crate) async fn run(arguments: MembersArgs, context: &CommandContext) -> Result<(), CliError> {
     if let Some(change) = arguments.change {
         change.check()?;
-        return apply(&change, arguments.timeout, context).await;
+        return apply(&change, arguments.force, arguments.timeout, context).await;
     }
     let mut members = context.client.members(context.timeout()).await?;
     // Only the leader reports its own progress. Without it, another node has responded in the leader's place.
@@ -82,10 +85,16 @@ fn role(member: &MemberReply) -> &'static str {
 }
 
 /// Requests one step after another until the change is complete, or until `allowed` has passed.
-async fn apply(change: &MemberCommand, allowed: Duration, context: &CommandContext) -> Result<(), CliError> {
+async fn apply(
+    change: &MemberCommand,
+    force: bool,
+    allowed: Duration,
+    context: &CommandContext,
+) -> Result<(), CliError> {
     let deadline = Instant::now() + allowed;
     let mut progress = Progress::new();
     let mut members = context.client.members(context.timeout()).await?;
+    change.check_known(&members, force)?;
     // This holds the last finished step, and the membership version after that step if it is known.
     let mut done: Option<(Step, Option<u64>)> = None;
     let mut trouble = None;
@@ -109,7 +118,7 @@ async fn apply(change: &MemberCommand, allowed: Duration, context: &CommandConte
                     }
                     let left = deadline.saturating_duration_since(Instant::now());
                     let timeout = left.clamp(POLL_INTERVAL, context.timeout().max(REQUEST_TIMEOUT_MIN));
-                    match request(&step.request, context, timeout).await {
+                    match request(&step.request, force, context, timeout).await {
                         Ok((version, now)) => {
                             members = now;
                             // The last step is printed as the result.
@@ -145,17 +154,26 @@ async fn apply(change: &MemberCommand, allowed: Duration, context: &CommandConte
 /// again. That read prefers the leader, because only the leader knows when a removed node may stop.
 async fn request(
     request: &Request,
+    force: bool,
     context: &CommandContext,
     timeout: Duration,
 ) -> Result<(Option<u64>, MembersReply), HttpError> {
     let version = match request {
-        Request::Add(request) => Some(context.client.add_member(request, timeout).await?.members.version),
-        Request::Remove(id) => match context.client.remove_member(*id, timeout).await? {
+        Request::Add(request) => {
+            let request = MemberRequest { force, ..request.clone() };
+            Some(context.client.add_member(&request, timeout).await?.members.version)
+        }
+        Request::Remove(id) => match remove(*id, force, context, timeout).await? {
             Removal::Done(members) => Some(members.version),
             Removal::NoMember => None,
         },
     };
     Ok((version, context.client.members(timeout).await?))
+}
+
+async fn remove(id: u64, force: bool, context: &CommandContext, timeout: Duration) -> Result<Removal, HttpError> {
+    let client = &context.client;
+    if force { client.force_remove_member(id, timeout).await } else { client.remove_member(id, timeout).await }
 }
 
 fn undone(step: &Step, done: u64, now: u64) -> CliError {

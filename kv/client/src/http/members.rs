@@ -10,7 +10,9 @@ use runtime::time::{Instant, sleep};
 use super::call::{Call, Retry};
 use super::client::{HttpClient, json_of, push_parameter};
 use crate::error::HttpError;
-use crate::protocol::{ErrorCode, MemberAddedReply, MemberRequest, MembersReply, REDIRECT_PARAMETER, TransferReply};
+use crate::protocol::{
+    ErrorCode, FORCE_PARAMETER, MemberAddedReply, MemberRequest, MembersReply, REDIRECT_PARAMETER, TransferReply,
+};
 
 /// How long [`HttpClient::members`] waits for the leader before it also asks any node.
 const LEADER_WAIT: Duration = Duration::from_millis(400);
@@ -106,9 +108,22 @@ impl HttpClient {
     }
 
     /// Removes a member. If the member is the leader, it transfers leadership first.
+    ///
+    /// # Errors
+    /// [`ErrorCode::NoLiveMajority`] if the member is a working voter and another voter is down, or if the remaining
+    /// voters have no quorum.
     pub async fn remove_member(&self, id: u64, timeout: Duration) -> Result<Removal, HttpError> {
-        let removed =
-            self.endpoints.send(&Call::idempotent(Method::DELETE, format!("{MEMBERS_PATH}/{id}"), timeout)).await;
+        self.remove(format!("{MEMBERS_PATH}/{id}"), timeout).await
+    }
+
+    /// Works like [`remove_member`](Self::remove_member), but also removes a working voter while another is down. The
+    /// remaining voters must have a quorum anyway.
+    pub async fn force_remove_member(&self, id: u64, timeout: Duration) -> Result<Removal, HttpError> {
+        self.remove(format!("{MEMBERS_PATH}/{id}?{FORCE_PARAMETER}=1"), timeout).await
+    }
+
+    async fn remove(&self, path_and_query: String, timeout: Duration) -> Result<Removal, HttpError> {
+        let removed = self.endpoints.send(&Call::idempotent(Method::DELETE, path_and_query, timeout)).await;
         match removed {
             Ok(response) => json_of(&response).map(Removal::Done),
             Err(error) if error.code() == Some(ErrorCode::NotFound) => Ok(Removal::NoMember),

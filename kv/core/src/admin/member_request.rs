@@ -27,7 +27,7 @@ impl Admin {
         if self.is_join_of_founder(&request) {
             return Ok(());
         }
-        self.change_members(principal, deadline, |applied| request.changes(applied)).await
+        self.change_members(principal, deadline, request.body.force, |applied| request.changes(applied)).await
     }
 
     /// Returns whether the request comes from a founder that has missed the end of the bootstrap. It is a voter
@@ -59,8 +59,14 @@ fn check_settings(settings: &Settings, request: &MemberRequest) -> Result<(), Er
             "the write quorum of this cluster is {write_quorum}, but the node expects {size}; leave out --write-quorum"
         )));
     }
-    let options = settings.engines.options_of_member(engine, &request.engine_options, &settings.initial.options);
-    options.and_then(|_| settings.initial.options.check_named(&request.engine_options)).map_err(Error::bad_input)
+    let agreed = &settings.initial.options;
+    settings.engines.options_of_member(engine, &request.engine_options, agreed).map_err(Error::bad_input)?;
+    // Only a node that joins names its engine, and only that node knows the options of its build.
+    if request.engine.is_some() {
+        agreed.check_named(&request.engine_options).map_err(Error::bad_input)
+    } else {
+        Ok(())
+    }
 }
 
 /// A request that has passed the checks which do not depend on the current members.

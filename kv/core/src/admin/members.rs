@@ -16,6 +16,7 @@ use crate::error::Error;
 
 impl Admin {
     /// Executes the changes that `wanted` derives from the current members. Does nothing if they alter nothing.
+    /// If `is_forced`, a working voter may lose its vote while another is down.
     ///
     /// # Errors
     /// The error of `wanted`; [`Error::Auth`] if the principal is not an admin; [`Error::Log`] if the change is unsafe,
@@ -24,18 +25,19 @@ impl Admin {
         &self,
         principal: &Principal,
         deadline: Instant,
+        is_forced: bool,
         wanted: impl FnOnce(&AppliedMembership) -> Result<Vec<MemberChange>, E>,
     ) -> Result<(), E> {
         let (backend, members) = (&self.backend, self.stable_members(deadline).await?);
         // Authorize again, because the request may have waited for minutes.
         self.auth.authorize(principal, Need::CLUSTER_ADMIN).await.map_err(Error::from)?;
         let changes = wanted(members.applied())?;
-        members.change_while(&AdminPermit { auth: &self.auth, principal }, &changes).await.map_err(
-            |error| match error {
+        members.change_while(&AdminPermit { auth: &self.auth, principal, is_forced }, &changes).await.map_err(|error| {
+            match error {
                 ChangeError::Member(error) => refusal(error).into(),
                 ChangeError::Request(error) => backend.write_error(error).into(),
-            },
-        )
+            }
+        })
     }
 
     /// Waits until this node's status shows every membership change that has completed, and no change is in progress.
@@ -59,8 +61,14 @@ impl Admin {
     ///
     /// # Errors
     /// The errors of [`Admin::change_members`]. The code is [`ErrorCode::NotFound`] if the node is not a member.
-    pub async fn remove_member(&self, principal: &Principal, node: NodeId, deadline: Instant) -> Result<(), Error> {
-        self.change_members(principal, deadline, |applied| match applied.latest.contains(node) {
+    pub async fn remove_member(
+        &self,
+        principal: &Principal,
+        node: NodeId,
+        deadline: Instant,
+        is_forced: bool,
+    ) -> Result<(), Error> {
+        self.change_members(principal, deadline, is_forced, |applied| match applied.latest.contains(node) {
             true => Ok(vec![MemberChange::Remove(node)]),
             false => Err(no_such_member(node)),
         })

@@ -59,7 +59,11 @@ impl Admin {
             }
             era = backend
                 .log
-                .switch_engine_while(&AdminPermit { auth: &self.auth, principal }, to, time_until(deadline))
+                .switch_engine_while(
+                    &AdminPermit { auth: &self.auth, principal, is_forced: false },
+                    to,
+                    time_until(deadline),
+                )
                 .await
                 .map_err(|error| backend.write_error(error))?;
         }

@@ -67,7 +67,7 @@ pub(super) async fn change(client: &Client, change: MemberCall) -> Result<Vec<et
             change => Ok(vec![change]),
         };
         let deadline = Instant::now() + service.settings().request_timeout;
-        service.admin().change_members(&client.principal, deadline, wanted).await?;
+        service.admin().change_members(&client.principal, deadline, false, wanted).await?;
         Ok(list(service))
     };
     client.administer(&action, work).await

@@ -1,5 +1,6 @@
 //! The errors of the Auth, Cluster and Maintenance services.
 
+use consensus_api::Rejection;
 use kv_api::protocol::ErrorCode;
 use tonic::{Code, Status};
 
@@ -63,6 +64,10 @@ impl From<kv_core::Error> for AdminError {
     fn from(error: kv_core::Error) -> AdminError {
         if matches!(error, kv_core::Error::Auth(_) | kv_core::Error::Mvcc(_)) {
             return Error::from(error).into();
+        }
+        if matches!(error, kv_core::Error::Log(Rejection::VoterDown { .. })) {
+            // etcd has no such check, and its messages cannot name the nodes.
+            return AdminError::Failed(error.to_string());
         }
         match error.code() {
             ErrorCode::LearnerLags => AdminError::LearnerLags,

@@ -8,8 +8,8 @@ use std::time::Duration;
 use axum::extract::{Path, Request, State};
 use consensus_api::{Member, NodeId};
 use kv_api::protocol::{
-    CONSISTENCY_PARAMETER, FounderReply, MemberAddedReply, MemberRequest, MembersReply, REDIRECT_PARAMETER,
-    TIMEOUT_PARAMETER,
+    CONSISTENCY_PARAMETER, FORCE_PARAMETER, FounderReply, MemberAddedReply, MemberRequest, MembersReply,
+    REDIRECT_PARAMETER, TIMEOUT_PARAMETER,
 };
 use kv_core::admin::member_id;
 use runtime::time::Instant;
@@ -42,7 +42,8 @@ pub(super) async fn members(State(context): SharedContext, request: Request) -> 
 
 /// `POST /v1/members`: adds a member, promotes a learner, or changes a member's address or priority.
 pub(super) async fn add(State(context): SharedContext, request: Request) -> ApiResult {
-    let deadline = match deadline(&context, &request) {
+    let query = Query::parse(request.uri(), &[TIMEOUT_PARAMETER, REDIRECT_PARAMETER]);
+    let deadline = match query.and_then(|query| deadline(&context, &request, &query)) {
         Ok(deadline) => deadline,
         Err(error) => return Err(context.reject_after_body(request, error).await),
     };
@@ -69,10 +70,16 @@ pub(super) async fn add(State(context): SharedContext, request: Request) -> ApiR
 
 /// Serves `DELETE /v1/members/{id}`.
 pub(super) async fn remove(State(context): SharedContext, Path(id): Path<String>, request: Request) -> ApiResult {
-    let deadline = deadline(&context, &request)?;
+    let query = Query::parse(request.uri(), &[TIMEOUT_PARAMETER, REDIRECT_PARAMETER, FORCE_PARAMETER])?;
+    let (deadline, is_forced) = (deadline(&context, &request, &query)?, query.flag(FORCE_PARAMETER)?);
     let node = member_id(id.parse().unwrap_or(0))?;
     let principal = principal()?;
-    context.service.admin().remove_member(&principal, node, deadline).await.map_err(|error| context.error(error))?;
+    context
+        .service
+        .admin()
+        .remove_member(&principal, node, deadline, is_forced)
+        .await
+        .map_err(|error| context.error(error))?;
     write_response(&reply(&context))
 }
 
@@ -85,13 +92,13 @@ fn reply(context: &Context) -> MembersReply {
         leader_id: status.leader.map(|node| node.0),
         cluster_id: identity.cluster_id.to_string(),
         members: context.service.status().members(&status),
+        removed: context.service.status().removed_members(&status).into_iter().map(|node| node.0).collect(),
     }
 }
 
 /// Returns the deadline of the change.
-fn deadline(context: &Arc<Context>, request: &Request) -> Result<Instant, ApiError> {
-    let query = Query::parse(request.uri(), &[TIMEOUT_PARAMETER, REDIRECT_PARAMETER])?;
-    redirect::unless_leader(context, request, &query)?;
+fn deadline(context: &Arc<Context>, request: &Request, query: &Query) -> Result<Instant, ApiError> {
+    redirect::unless_leader(context, request, query)?;
     let timeout = match query.number(TIMEOUT_PARAMETER)? {
         None => context.timeout(),
         Some(0) => return Err(ApiError::bad_input("invalid timeout_ms; use at least 1")),

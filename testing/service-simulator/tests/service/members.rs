@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use consensus_api::{MemberChange, NodeId};
-use kv_client::protocol::MemberRequest;
+use kv_client::protocol::{ErrorCode, MemberRequest};
 use kv_client::{ReadOptions, WriteOptions};
 use runtime::time::sleep;
 use service_simulator::{Cluster, Costs};
@@ -56,7 +56,11 @@ const LEARNER: NodeId = NodeId(4);
 
 /// Starts three voters and a learner. Returns the voters with the leader first, and a request that promotes the learner.
 async fn start_with_learner(engine: &str) -> (Cluster, [NodeId; 3], MemberRequest) {
-    let mut flags = vec![vec![format!("--engine={engine}")]; 4];
+    start_with_flags(engine, "").await
+}
+
+async fn start_with_flags(engine: &str, flags: &str) -> (Cluster, [NodeId; 3], MemberRequest) {
+    let mut flags = vec![Vec::from_iter(format!("--engine={engine} {flags}").split_whitespace().map(str::to_owned)); 4];
     flags[3].push("--learner".to_owned());
     let cluster = Cluster::new(flags, 3, &Costs::typical()).unwrap();
     cluster.start(LEARNER).unwrap();
@@ -81,6 +85,7 @@ async fn a_learner_is_promoted_demoted_and_removed(engine: &str) {
     }
 
     client.remove_member(LEARNER.0, TIMEOUT).await.unwrap();
+    assert_eq!(client.members(TIMEOUT).await.unwrap().removed, [LEARNER.0]);
     sleep(3 * SECOND).await;
     let error = put(&cluster, LEARNER, "v").await.unwrap_err();
     assert!(error.to_string().contains("was removed from the cluster"), "{error}");
@@ -140,7 +145,52 @@ async fn a_leader_that_is_removed_hands_over_without_a_timeout(engine: &str) {
     put(&cluster, follower, "v").await.unwrap();
 }
 
+async fn a_working_voter_keeps_its_vote_just_after_another_has_crashed(engine: &str) {
+    let (cluster, [leader, dead, working], promotion) = start_with_learner(engine).await;
+    let client = http(&cluster, &[leader]);
+    cluster.kill(dead);
+    let replacement = MemberRequest { replaces: Some(working.0), ..promotion };
+    let demotion = MemberRequest { id: working.0, learner: true, ..MemberRequest::default() };
+    for error in [
+        client.remove_member(working.0, TIMEOUT).await.unwrap_err(),
+        client.add_member(&demotion, TIMEOUT).await.unwrap_err(),
+        client.add_member(&replacement, TIMEOUT).await.unwrap_err(),
+    ] {
+        assert!(error.to_string().contains(&format!("voter {dead} is down")), "{error}");
+    }
+    let error = client.force_remove_member(working.0, TIMEOUT).await.unwrap_err();
+    assert_eq!(error.code(), Some(ErrorCode::NoLiveMajority));
+    client.add_member(&MemberRequest { force: true, ..replacement }, TIMEOUT).await.unwrap();
+    assert_eq!(voters(&cluster, leader), [leader.min(dead), leader.max(dead), LEARNER]);
+    put(&cluster, leader, "v").await.unwrap();
+}
+
+async fn the_members_change_with_every_read_mode_and_agreed_option(engine: &str) {
+    let local = "--reads=local --engine-option=local-reads-hold-ms=46 --engine-option=local-reads-clock-skew-ms=1";
+    let mut all = vec![local, "--reads=quorum --engine-option=direct-acks=true", "--reads=log"];
+    all.extend((engine != "quepaxa").then_some("--reads=lease --write-quorum=2"));
+    all.extend((engine == "paxos").then_some("--engine-option=reconfiguration-window=8"));
+    for flags in all {
+        let (cluster, [leader, dead, other], promotion) = start_with_flags(engine, flags).await;
+        let client = http(&cluster, &[other]);
+        cluster.kill(dead);
+        for request in [
+            MemberRequest { replaces: Some(dead.0), ..promotion.clone() },
+            MemberRequest { priority: Some(1), id: leader.0, ..promotion.clone() },
+            MemberRequest { learner: true, ..promotion.clone() },
+            promotion,
+        ] {
+            client.add_member(&request, TIMEOUT).await.unwrap_or_else(|error| panic!("{flags}: {request:?}: {error}"));
+        }
+        client.transfer(Some(other.0), TIMEOUT).await.unwrap();
+        client.remove_member(LEARNER.0, TIMEOUT).await.unwrap();
+        assert_eq!(voters(&cluster, other), [leader.min(other), leader.max(other)], "{flags}");
+    }
+}
+
 with_each_engine!(
+    a_working_voter_keeps_its_vote_just_after_another_has_crashed,
+    the_members_change_with_every_read_mode_and_agreed_option,
     a_new_node_is_ready_only_once_it_votes,
     a_learner_is_promoted_demoted_and_removed,
     a_partitioned_learner_rejects_writes_until_it_returns,

@@ -1,6 +1,6 @@
 //! Tests in which the leader crashes.
 
-use consensus_api::Engine;
+use consensus_api::{Engine, ReadMode};
 
 use super::Capabilities;
 use super::cluster::{ELECTION_TIMEOUT, EngineCluster};
@@ -43,5 +43,36 @@ pub fn a_restarted_leader_rejoins<E: Engine>(_: Capabilities) {
         cluster.run_for(5 * ELECTION_TIMEOUT);
         cluster.start(leader);
         cluster.assert_progress();
+    }
+}
+
+/// Checks that the writes which only a crashed leader has stored stay without effect, once its successor has served a write
+/// or a read. That leader returns, and its vote is needed.
+pub fn a_write_that_a_new_leader_has_passed_over_never_takes_effect<E: Engine>(capabilities: Capabilities) {
+    /// More slots than Mencius revokes in advance.
+    const WRITES: usize = 40;
+    for serves_write in [true, false].into_iter().filter(|_| capabilities.elects_leaders) {
+        let mut cluster = EngineCluster::<E>::of(3);
+        let first = cluster.await_leader();
+        cluster.assert_progress();
+        cluster.partitioned.insert(first);
+        let passed_over = Vec::from_iter((0..WRITES).map(|_| cluster.propose(first)));
+        cluster.run_until_idle();
+        cluster.ids().into_iter().for_each(|node| cluster.stop(node));
+        cluster.followers(first).into_iter().for_each(|node| cluster.start(node));
+        let second = cluster.await_leader();
+        if serves_write {
+            cluster.assert_progress();
+        } else {
+            let id = cluster.read(second, ReadMode::Index);
+            cluster.run_until("the read is served", |cluster| cluster.ready.contains_key(&id));
+        }
+
+        cluster.stop(second);
+        cluster.partitioned.clear();
+        cluster.start(first);
+        (0..WRITES).for_each(|_| cluster.assert_progress());
+        let executed = Vec::from_iter(passed_over.iter().filter(|id| cluster.completed.contains_key(id)));
+        assert!(executed.is_empty(), "{executed:?} take effect after a later leader has served a client");
     }
 }

@@ -58,14 +58,17 @@ macro_rules! engine_conformance {
                 a_follower_forwards_a_proposal_or_names_the_leader,
                 proposals_over_a_limit_are_rejected, a_minority_commits_nothing, an_idle_leader_appends_ticks,
                 ticks_continue_while_a_follower_is_down;
-            admin: leadership_is_transferred_on_request, an_added_learner_receives_the_log;
+            admin: leadership_is_transferred_on_request, an_added_learner_receives_the_log,
+                a_change_counts_no_voter_that_has_just_failed, a_learner_that_has_just_failed_gets_no_vote,
+                a_working_voter_keeps_its_vote_while_another_is_down;
             reads: a_read_sees_acknowledged_writes, a_read_after_a_full_restart_sees_acknowledged_writes,
                 a_partitioned_leader_serves_no_stale_reads, waiting_index_reads_leave_capacity_for_quorum_reads;
             durability: an_unsynced_write_does_not_count_towards_a_quorum, a_restart_keeps_the_log,
                 a_crash_of_all_nodes_loses_no_committed_entry;
             catch_up: a_restarted_node_catches_up, a_node_behind_the_trimmed_log_gets_a_snapshot;
             schedules: committed_entries_survive_random_faults, the_same_inputs_give_the_same_effects;
-            leader_failure: the_cluster_handles_a_leader_crash, a_restarted_leader_rejoins;
+            leader_failure: the_cluster_handles_a_leader_crash, a_restarted_leader_rejoins,
+                a_write_that_a_new_leader_has_passed_over_never_takes_effect;
         }
     };
     (@tests $engines:tt, $capabilities:expr; $($group:ident: $($test:ident),*;)*) => {

@@ -49,6 +49,8 @@ impl<P: Protocol> ProtocolEngine<P> {
     pub(crate) fn on_probe(&mut self, from: NodeId, probe: Probe) {
         match probe {
             Probe::Request { .. } | Probe::Measure(_) if self.is_disk_stalled() => {}
+            Probe::Confirm(index) => self.on_confirm(from, index),
+            Probe::Confirmed(index) => self.on_confirmed(from, index),
             Probe::Measure(request) => self.on_measure(from, request),
             Probe::Measurement(measurement) => self.on_measurement(from, *measurement),
             Probe::Request { sent_at_micros, probes_voters } => {
@@ -145,7 +147,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         }
     }
 
-    pub(super) fn send_probe(&mut self, to: NodeId, probe: Probe) {
+    pub(crate) fn send_probe(&mut self, to: NodeId, probe: Probe) {
         let message = EngineMessage::Probe(probe);
         self.effects.messages.push(Outgoing { to, lane: Lane::Control, after: WriteId(0), message });
     }

@@ -64,7 +64,7 @@ impl<P: Protocol> ProtocolEngine<P> {
             None => self.successor().ok_or(Rejection::TransferFailed { to: None })?,
         };
         if to != self.config.node {
-            self.check_election_quorum()?;
+            self.check_election_quorum(|node| self.is_active(node))?;
             self.protocol.transfer_leadership(to)?;
             self.suspicion = None;
             self.transfers.pending = Some((reason, Transfer::new(to, &self.config.timing, self.now)));
@@ -74,9 +74,9 @@ impl<P: Protocol> ProtocolEngine<P> {
 
     /// Checks that an election could succeed. With a small write quorum, a leader may work while too few voters are
     /// active to elect a successor. An election would then depose it and leave the cluster without a leader.
-    pub(crate) fn check_election_quorum(&self) -> Result<(), Rejection> {
+    pub(crate) fn check_election_quorum(&self, works: impl Fn(NodeId) -> bool) -> Result<(), Rejection> {
         let (members, quorum) = (self.protocol.status().membership, self.config.write_quorum);
-        let is_active = |node: &&NodeId| **node == self.config.node || self.protocol.is_active(**node);
+        let is_active = |node: &&NodeId| works(**node);
         for voters in [&members.voters, &members.outgoing] {
             let (responding, needed) = (voters.iter().filter(is_active).count(), quorum.election_size(voters.len()));
             if needed > quorum.write_size(voters.len()) && responding < needed {

@@ -282,22 +282,13 @@ async fn retries_for_a_lagging_learner_back_off_until_the_role_or_the_members_ch
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_waits_for_silent_voters_only_as_long_as_a_restart_takes() {
+async fn a_change_ends_once_the_leader_has_waited_for_the_voters_in_vain() {
     let harness = Harness::new();
-    let silent = || Rejection::NoLiveMajority { voters: 2, responding: 1 };
-    let (done, ()) = tokio::join!(harness.change(members(0, &[1, 2], &[])), async {
-        harness.reject_next(silent()).await;
-        harness.apply_next().await;
-    });
-    assert!(done.is_ok(), "{done:?}");
-    let since = Instant::now();
-    let done = tokio::select! {
-        done = harness.change(members(1, &[1, 3], &[])) => done,
-        _ = async { loop { harness.reject_next(silent()).await; } } => unreachable!(),
-    };
-    assert_eq!(done, Err(silent().into()));
-    let waited = since.elapsed();
-    assert!(waited >= NO_MAJORITY_MAX && waited < NO_MAJORITY_MAX + 2 * RETRY_PAUSE_MAX, "{waited:?}");
+    let down = Rejection::VoterDown { down: NodeId(2), working: NodeId(3) };
+    for reason in [Rejection::NoLiveMajority { voters: 2, responding: 1 }, down] {
+        let (done, _) = tokio::join!(harness.change(members(0, &[1, 2], &[])), harness.reject_next(reason.clone()));
+        assert_eq!(done, Err(reason.into()));
+    }
 }
 
 #[tokio::test]

@@ -142,6 +142,16 @@ impl MemberCommand {
         }
     }
 
+    /// Rejects the removal of a node that the cluster does not know when the command begins, unless it is forced. The id is
+    /// probably mistyped, and the operator would go on to stop a node that still votes.
+    pub(super) fn check_known(&self, now: &MembersReply, force: bool) -> Result<(), CliError> {
+        let is_known = |id: u64| now.removed.contains(&id) || now.members.iter().any(|member| member.id == id);
+        match *self {
+            MemberCommand::Remove { id } if !force && !is_known(id) => Err(no_member(id)),
+            _ => Ok(()),
+        }
+    }
+
     /// Returns the next step for the current members.
     pub(super) fn next(&self, now: &MembersReply) -> Result<Next, CliError> {
         let member = |id: u64| now.members.iter().find(|member| member.id == id);
@@ -301,7 +311,14 @@ mod tests {
     /// Returns the response of leader 1 in a cluster of voters 1 to 3 and `fourth`.
     fn with(fourth: MemberReply) -> MembersReply {
         let members = (1..=3).map(|id| member(id, true, Some(9000))).chain([fourth]).collect();
-        MembersReply { version: 3, changing: false, leader_id: Some(1), cluster_id: "c".into(), members }
+        MembersReply {
+            version: 3,
+            changing: false,
+            leader_id: Some(1),
+            cluster_id: "c".into(),
+            members,
+            removed: Vec::new(),
+        }
     }
 
     fn add_fourth() -> MemberCommand {
