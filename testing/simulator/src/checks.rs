@@ -19,6 +19,7 @@ mod hedged;
 mod installation;
 mod leadership;
 mod log_matching;
+mod passed_over;
 mod reads;
 mod requests;
 mod sessions;
@@ -50,6 +51,7 @@ use durable_before_send::DurableBeforeSend;
 use installation::Installation;
 use leadership::Leadership;
 use log_matching::LogMatching;
+use passed_over::PassedOver;
 use reads::Reads;
 use requests::Requests;
 use sessions::Sessions;
@@ -169,6 +171,7 @@ pub(crate) struct Checks {
     log_matching: LogMatching,
     families: Families,
     accepted_slots: AcceptedSlots,
+    passed_over: PassedOver,
     installation: Installation,
     pub(crate) requests: Requests,
     pub(crate) reads: Reads,
@@ -205,6 +208,7 @@ impl Checks {
             log_matching: LogMatching::new(families),
             families,
             accepted_slots: AcceptedSlots::new(families),
+            passed_over: PassedOver::default(),
             installation: Installation::new(families),
             requests: Requests::default(),
             reads: Reads::default(),
@@ -391,6 +395,9 @@ impl Checks {
             self.accepted_slots.era_entered(node, self.ballots.on_disk(node).era(), write);
         } else if self.families.keeps_slots(era) {
             self.skipped.filter(self.accepted_slots.written(node, write, &self.configurations))?;
+            if !self.families.is_quepaxa(era) {
+                self.passed_over.written(write);
+            }
         }
         self.skipped.filter(durability::written(write, self.agreement.committed(), (&self.configurations, disks)))
     }
@@ -448,6 +455,7 @@ impl Checks {
             }
             self.skipped.filter(self.chosen.committed(node_disk.0, entry))?;
             self.skipped.filter(durability::on_a_quorum(entry, (&self.configurations, disks)))?;
+            self.skipped.filter(self.passed_over.committed(entry))?;
             self.skipped.filter(self.requests.committed(emitted))?;
         }
         Ok(())

@@ -15,9 +15,11 @@ mod variation;
 
 use std::fmt;
 use std::hash::Hash;
+use std::sync::Arc;
 
 use consensus_api::{
-    Ballot, BallotRange, Engine, EngineName, Era, LogId, LogIndex, NodeId, ReadMode, Rejected, RequestId, SharedEntry,
+    Ballot, BallotRange, Engine, EngineName, Era, Input, LogId, LogIndex, Membership, MonoTime, NodeId, ReadMode,
+    Rejected, RequestId, Role, SharedEntry,
 };
 use engine_core::forwarding::{AdminRequest, Forwarded};
 use engine_core::local_reads::LocalReadsMessage;
@@ -202,6 +204,12 @@ pub trait SimulatedEngine: Engine<Message: Clone + Eq + Hash + Sync> {
         Ok(())
     }
 
+    /// Requests a membership change. A leader proposes it without asking the voters, if the engine allows that. The model and
+    /// scenarios that deliver each message by hand need this, because their subject is the protocol.
+    fn change_unconfirmed(&mut self, now: MonoTime, id: RequestId, target: Arc<Membership>) {
+        self.step(now, Input::ChangeMembership { id, target, is_forced: true });
+    }
+
     /// Returns a short description of the message. The first word is the message's name.
     fn describe(message: &Self::Message) -> String;
 
@@ -271,11 +279,22 @@ impl<P: DescribedProtocol> SimulatedEngine for ProtocolEngine<P> {
         if let EngineMessage::Protocol(message) = message { P::check_sent(message, sending) } else { Ok(()) }
     }
 
+    fn change_unconfirmed(&mut self, now: MonoTime, id: RequestId, target: Arc<Membership>) {
+        self.step(now, Input::Tick);
+        if self.status().role == Role::Leader {
+            self.change_without_confirmation(id, target);
+        } else {
+            self.step(now, Input::ChangeMembership { id, target, is_forced: true });
+        }
+    }
+
     fn describe(message: &Self::Message) -> String {
         match message {
             EngineMessage::Protocol(message) => P::describe(message),
             EngineMessage::Forwarded(forwarded) => describe_forwarded(forwarded),
             EngineMessage::Probe(Probe::Request { .. }) => "Probe".to_owned(),
+            EngineMessage::Probe(Probe::Confirm(index)) => format!("Confirm {index}"),
+            EngineMessage::Probe(Probe::Confirmed(index)) => format!("Confirmed {index}"),
             EngineMessage::Probe(Probe::Measure(_)) => "Measure".to_owned(),
             EngineMessage::Probe(Probe::Measurement(_)) => "Measurement".to_owned(),
             EngineMessage::Probe(Probe::Report(report)) => format!("ProbeReport {}", report.ballot),
@@ -351,7 +370,7 @@ fn describe_forwarded(forwarded: &Forwarded) -> String {
             let mode = if *mode == ReadMode::Index { String::new() } else { format!("{mode:?} ").to_lowercase() };
             format!("Read {ballot} {mode}{}", list(ids, RequestId::to_string))
         }
-        Forwarded::Admin { ballot, id, request: AdminRequest::ChangeMembership(target) } => {
+        Forwarded::Admin { ballot, id, request: AdminRequest::ChangeMembership { target, .. } } => {
             format!("ChangeMembership {ballot} {id} {}", describe::members(target))
         }
         Forwarded::Admin { ballot, id, request: AdminRequest::TransferLeadership(to) } => {

@@ -2,6 +2,8 @@
 //! Recovery finds all of them, and a promise lists all of them (Paxos Made Simple §2.2, P1b and phase 1). In Raft a
 //! leader may remove entries; `log_matching` checks that.
 //!
+//! Multi-Paxos may also remove the values that a new leader has [passed over](super::passed_over).
+//!
 //! In QuePaxa only the round of a slot never decreases, and entries above the end of their epoch may be removed.
 
 use std::collections::BTreeMap;
@@ -9,6 +11,7 @@ use std::collections::BTreeMap;
 use consensus_api::{Ballot, Era, LogIndex, NodeId, SharedEntry, Write};
 
 use super::configurations::Configurations;
+use super::passed_over::new_leader_of;
 use super::{Families, Violation, violated};
 use crate::protocol::{ClaimedBallot, DurableClaims};
 
@@ -54,8 +57,10 @@ impl AcceptedSlots {
                 );
             }
         }
+        let new_leader = new_leader_of(write);
         match removed
             .into_iter()
+            .filter(|(index, ballot)| !new_leader.passes_over(*index, *ballot))
             .find(|(index, ballot)| !slots.contains_key(index) && !configurations.is_void(*index, *ballot))
         {
             Some((index, ballot)) => {

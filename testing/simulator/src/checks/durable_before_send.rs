@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use consensus_api::{Ballot, LogIndex, LogStore, NodeId, decode_ballot};
+use engine_multipaxos::message::NewLeader;
 
 use super::configurations::Configurations;
 use super::{Families, NodeDisk, Violation, violated};
@@ -108,7 +109,12 @@ impl DurableBeforeSend {
         {
             return true;
         }
-        let Some(entry) = disk.durable_entry(claim.index) else { return false };
+        let Some(entry) = disk.durable_entry(claim.index) else {
+            // A later write of the same sync may have removed a value that a new leader has passed over.
+            let new_leader = NewLeader::stored_in(disk.durable_hard_state().as_deref());
+            return new_leader
+                .is_ok_and(|it| self.families.keeps_slots(claimed.era()) && it.passes_over(claim.index, claimed));
+        };
         match claim.ballot {
             // An entry with a higher ballot has replaced the accepted one.
             ClaimedBallot::AtLeast(ballot) => entry.ballot >= ballot,

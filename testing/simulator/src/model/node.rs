@@ -294,7 +294,10 @@ impl<'a, P: Checkable> Step<'a, P> {
             let target = self.scope.changes[usize::from(position)].target(&status.membership, me, self.scope);
             // Commands use the sequence numbers that fit in a byte.
             let id = self.reaction.node.request_id(u64::MAX - u64::from(position));
-            self.input(Input::ChangeMembership { id, target: Arc::new(target) });
+            let node = &mut self.reaction.node;
+            if let Some(core) = &mut node.core {
+                core.engine_mut().change_unconfirmed(node.now, id, Arc::new(target));
+            }
         }
     }
 

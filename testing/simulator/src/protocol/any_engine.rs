@@ -2,8 +2,11 @@
 
 use std::cell::OnceCell;
 use std::fmt;
+use std::sync::Arc;
 
-use consensus_api::{EngineConfig, EngineName, EngineSet, EngineStatus, Input, LogId, LogIndex, Membership, MonoTime};
+use consensus_api::{
+    EngineConfig, EngineName, EngineSet, EngineStatus, Input, LogId, LogIndex, Membership, MonoTime, RequestId,
+};
 use kv_machine::KvMachine;
 use replica::ReplicaError;
 use replica::core::{Actions, Core};
@@ -55,6 +58,7 @@ fn recover<P: SimulatedEngine>(recovery: Recovery<'_>) -> Result<Box<dyn AnyCore
 /// The methods of [`Core`] and of its engine.
 pub(crate) trait AnyCore: fmt::Debug + Send {
     fn step(&mut self, now: MonoTime, input: Input<AnyMessage>);
+    fn change_unconfirmed(&mut self, now: MonoTime, id: RequestId, target: Arc<Membership>);
     fn take(&mut self) -> Actions<AnyMessage>;
     fn applied(&self) -> LogIndex;
     fn has_waiting_reads(&self) -> bool;
@@ -74,6 +78,11 @@ impl<P: SimulatedEngine> AnyCore for CoreOf<P> {
     fn step(&mut self, now: MonoTime, input: Input<AnyMessage>) {
         self.deadline.take();
         self.core.step(now, input.map(unwrap::<P>));
+    }
+
+    fn change_unconfirmed(&mut self, now: MonoTime, id: RequestId, target: Arc<Membership>) {
+        self.deadline.take();
+        self.core.engine_mut().change_unconfirmed(now, id, target);
     }
 
     fn take(&mut self) -> Actions<AnyMessage> {

@@ -39,6 +39,8 @@ impl DescribedProtocol for MultiPaxosProtocol {
             Message::AcceptReport(it) => DurableClaims::ballot(it.ballot),
             Message::Heartbeat(it) => DurableClaims::ballot(it.ballot),
             Message::HeartbeatReply(it) => DurableClaims::ballot(it.ballot),
+            Message::NewLeader(it) => DurableClaims::ballot(it.ballot),
+            Message::NewLeaderAck(ballot) => DurableClaims::ballot(*ballot),
             Message::Nack(it) => DurableClaims::ballot(it.promised),
             // Pre-checks promise nothing, and chosen values need not be on the sender's disk.
             Message::PreVote(_)
@@ -117,6 +119,8 @@ impl DescribedProtocol for MultiPaxosProtocol {
             Message::ReadReport(it) => {
                 format!("ReadReport round={} accepted={} chosen={}", it.round, it.accepted_through, it.chosen_through)
             }
+            Message::NewLeader(it) => format!("NewLeader {} first={}", it.ballot, it.first),
+            Message::NewLeaderAck(ballot) => format!("NewLeaderAck {ballot}"),
             Message::TimeoutNow(it) => format!("TimeoutNow {}", it.ballot),
         }
     }

@@ -19,8 +19,22 @@ impl World {
         let target = Arc::new(target);
         self.requested_memberships.push(target.clone());
         let cause = Event::MembershipRequested(id, target.clone());
-        self.request(id, cause, Input::ChangeMembership { id, target })?;
+        self.request(id, cause, Input::ChangeMembership { id, target, is_forced: true })?;
         Ok(Some(id))
+    }
+
+    /// Works like [`World::change_membership`], but a leader proposes the change at once, without asking the voters.
+    pub fn change_unconfirmed(&mut self, id: NodeId, target: Membership) -> Result<Option<RequestId>, Violation> {
+        let Some(request) = self.next_request(id) else { return Ok(None) };
+        let target = Arc::new(target);
+        self.requested_memberships.push(target.clone());
+        let cause = Event::MembershipRequested(request, target.clone());
+        let Some(boot) = self.step(id, cause, Input::Tick) else { return Ok(None) };
+        if let Some(node) = self.nodes.get_mut(&id) {
+            let now = node.local(self.now);
+            node.process.iter_mut().for_each(|process| process.core.change_unconfirmed(now, request, target.clone()));
+        }
+        self.dispatch_soon(id, boot).map(|()| Some(request))
     }
 
     /// Requests a leader transfer at a node. Returns `None` if the node is down or paused.

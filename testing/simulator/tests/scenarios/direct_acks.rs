@@ -7,6 +7,7 @@ use std::time::Duration;
 use consensus_api::{Limits, LogIndex, NodeId, OptionValue, PEER_VERSION, ReadMode, RequestId};
 use engine_raft::Raft;
 use engine_raft::options::EARLY_APPENDS;
+use simulator::Family;
 use simulator::schedule::Regional;
 use simulator::trace::Event;
 use simulator::{Switching, WorldConfig};
@@ -167,7 +168,9 @@ fn a_follower_takes_a_snapshot_beyond_the_commit_index_of_its_leader<P: MessageN
     sim.world.restore_link(ONE, TWO);
     sim.world.restore_link(TWO, ONE);
     sim.commits_write(ONE);
-    assert!(sim.leads(ONE) && sim.value(ONE, "k").as_deref() == Some("x"));
+    // A Multi-Paxos leader learns the put from that snapshot, and steps down.
+    assert!(sim.leads(ONE) || P::FAMILY == Family::Paxos && sim.installed(ONE) == 1);
+    assert_eq!(sim.value(ONE, "k").as_deref(), Some("x"));
 }
 
 /// A node that is still in the entry's term would count the copy, although a leader in between may overwrite it (figure 8).

@@ -29,7 +29,7 @@ scenarios! {
         a_snapshot_replaces_an_uncommitted_configuration,
     }
     multi_paxos("Only Multi-Paxos has a prepare phase, and slots between a change and its effect.") {
-        the_second_of_two_changes_to_one_version_is_void,
+        a_change_that_a_new_leader_has_passed_over_never_takes_effect,
         a_reader_between_a_change_and_its_effect_must_ask_the_new_voters,
         a_new_leader_gets_promises_of_new_voters_before_it_proposes,
         an_early_prepare_finds_the_value_in_the_first_slot_of_the_new_voters,
@@ -184,7 +184,7 @@ fn a_cluster_grows_from_one_to_five_and_shrinks_to_three_despite_crashes<P: Mess
                 sim.append(client, "load", ".");
             }
             // A change of QuePaxa is complete after one sync, and survives any crash but that of all nodes before it.
-            let (wait_us, first_turn) = if P::FAMILY == Family::QuePaxa { (10, 2) } else { (130, 0) };
+            let (wait_us, first_turn) = if P::FAMILY == Family::QuePaxa { (10, 2) } else { (90, 0) };
             sim.run_for(Duration::from_micros(wait_us * (looks % 12)));
             if crashes < CRASHES_IN_A_CHANGE && sim.world.is_change_under_way() {
                 crash_some(&mut sim, first_turn + crashes, &all);
@@ -292,40 +292,23 @@ fn a_new_leader_rejects_changes_until_it_has_committed_an_entry<P: MessageNames>
     assert_eq!(sim.world.chosen_version(), 1);
 }
 
-/// Node 1 proposes a change in slot 1 that only its own disk has. Node 3 gets another change chosen in slot 2. Then
-/// node 1 leads again and gets both chosen; the second one was based on the initial configuration.
-fn the_second_of_two_changes_to_one_version_is_void() {
-    let mut sim = Sim::<MultiPaxos>::with(with_spare_nodes(5, 0, 8));
+/// Node 1 proposes a change that only its own disk has. Node 3 leads and commits nothing. Then node 1 leads again.
+fn a_change_that_a_new_leader_has_passed_over_never_takes_effect() {
+    let mut sim = Sim::<MultiPaxos>::with(with_spare_nodes(3, 0, 8));
     sim.campaign(ONE);
     sim.stabilize();
-    sim.request_members(ONE, &[ONE, TWO, THREE, FOUR], &[]);
+    sim.request_members(ONE, &[ONE, TWO], &[]);
     sim.write(ONE);
-    sim.drop_all_packets();
-    sim.elect(THREE, &[FOUR, FIVE]);
-    sim.drop_all_packets();
-    sim.append(THREE, "k", "x");
-    sim.write(THREE);
-    sim.drop_all_packets();
-    sim.request_members(THREE, &[TWO, THREE, FOUR, FIVE], &[]);
-    sim.write(THREE);
-    for voter in [FOUR, FIVE] {
-        sim.deliver(THREE, voter);
-        sim.write(voter);
-    }
-    sim.drop_all_packets();
     sim.crash(ONE);
+    sim.drop_all_packets();
+    sim.elect(THREE, &[TWO]);
+    sim.exchange(&[TWO, THREE]);
+    sim.crash(THREE);
     sim.restart(ONE);
     sim.campaign_unheard(ONE);
-    // Node 1 has to fetch the values of node 3 before it leads.
-    sim.campaign(ONE);
-    sim.exchange(&[ONE, TWO, FOUR]);
-    assert!(sim.leads(ONE));
-    assert!(sim.counts().changes_void >= 1);
-    assert_eq!(sim.world.chosen_version(), 1);
-    sim.run(6);
-    assert!(sim.world.chosen_membership().voters.iter().eq(&[ONE, TWO, THREE, FOUR]));
-    sim.commits_write(TWO);
-    sim.converges(&[ONE, TWO, THREE, FOUR]);
+    sim.elect(ONE, &[TWO]);
+    sim.commits_write(ONE);
+    assert_eq!(sim.world.chosen_version(), 0);
 }
 
 /// Node 1 adds voters 4 and 5 and gets a command chosen by them. Nodes 2 and 3 have accepted the change, but do not

@@ -338,7 +338,11 @@ fn entries_above_a_snapshot_with_another_last_entry_are_removed() {
 
 /// Node 3 has accepted x and y, and installs a snapshot that ends with x. Its acknowledgement of y may still count.
 fn matching_entries_above_a_snapshot_are_kept() {
-    let mut sim = Sim::<Raft>::with_short_logs(WorldConfig::default());
+    keeps_an_acknowledged_entry_above_a_snapshot::<Raft>();
+}
+
+fn keeps_an_acknowledged_entry_above_a_snapshot<P: MessageNames>() {
+    let mut sim = Sim::<P>::with_short_logs(WorldConfig::default());
     sim.append(ONE, "k", "x");
     sim.deliver(ONE, TWO);
     sim.write(TWO);
@@ -355,14 +359,10 @@ fn matching_entries_above_a_snapshot_are_kept() {
     assert!(sim.installed(THREE) == 1 && sim.on_disk(THREE, y));
 }
 
-/// In Multi-Paxos a snapshot does not affect the slots above it.
+/// In Multi-Paxos a snapshot does not affect the slots above it. Only a new leader voids them.
 fn accepted_slots_above_a_snapshot_are_kept() {
-    let (mut sim, base) = snapshot_among_stray_entries::<MultiPaxos>(false);
-    let accepted = stale_entries(&sim, ONE, base);
-    assert!(accepted > 0);
-    let ballot = sim.ballot_on_disk(ONE);
-    sim.restart(ONE);
-    assert_eq!(stale_entries(&sim, ONE, base), accepted);
-    assert!(sim.last(ONE) > base && sim.ballot(ONE) >= ballot);
+    keeps_an_acknowledged_entry_above_a_snapshot::<MultiPaxos>();
+    let (mut sim, base) = snapshot_among_stray_entries::<MultiPaxos>(true);
+    assert_eq!(stale_entries(&sim, ONE, base), 0);
     ends_with(&mut sim, "xxx");
 }

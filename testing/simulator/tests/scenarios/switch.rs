@@ -163,7 +163,8 @@ fn the_others_complete_a_switch_if_the_only_node_in_the_new_era_fails() {
         assert_eq!(sim.era(leader), era);
         let void = sim.append(leader, "k", "void");
         sim.write(leader);
-        assert!(sim.on_disk(leader, void));
+        // A Multi-Paxos leader commits the StopSign before it is established.
+        assert_eq!(sim.on_disk(leader, void), era != PAXOS);
         sim.run(2);
         assert!(!sim.on_disk(leader, void) && !sim.acknowledged(void));
         sim.restart(ONE);
@@ -280,7 +281,7 @@ fn no_era_ends_during_a_leadership_transfer() {
 }
 
 #[test]
-fn a_stop_sign_behind_another_leaders_membership_change_is_void() {
+fn a_stop_sign_that_a_new_leader_has_passed_over_ends_no_era() {
     let mut sim = Sim::<Switching>::with(with_spare_nodes(3, 1, 8));
     sim.elect(ONE, &[TWO, THREE]);
     sim.stabilize();
@@ -300,7 +301,6 @@ fn a_stop_sign_behind_another_leaders_membership_change_is_void() {
     sim.restart(ONE);
     sim.elect(THREE, &[ONE]);
     sim.run(2);
-    assert!(sim.counts().stop_signs_void > 0, "the third leader has not found the StopSign");
     assert_eq!((sim.era(THREE), sim.world.chosen_version()), (PAXOS, 1));
     sim.commits_write(THREE);
 }

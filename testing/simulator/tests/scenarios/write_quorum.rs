@@ -16,6 +16,7 @@ scenarios! {
         two_of_five_serve_while_the_other_three_elect_no_leader,
         a_majority_does_not_commit_below_a_larger_write_quorum,
         a_leader_does_not_hand_over_without_an_election_quorum,
+        a_transfer_counts_no_voter_that_has_just_crashed,
         new_voters_must_be_able_to_elect_and_to_commit,
         a_paused_leader_resumes_without_an_election_quorum,
         a_resumed_leader_ignores_a_copy_of_a_forwarded_request,
@@ -82,11 +83,24 @@ fn a_leader_does_not_hand_over_without_an_election_quorum<P: MessageNames>() {
     assert_eq!(sim.rejections(), [(id, Rejection::NoElectionQuorum { responding: 2, needed: 4 })]);
 }
 
+fn a_transfer_counts_no_voter_that_has_just_crashed<P: MessageNames>() {
+    let mut sim = split_after_two::<P>();
+    sim.world.restore_links();
+    sim.run(2);
+    [FOUR, FIVE].into_iter().for_each(|node| sim.crash(node));
+    let id = no_violation(sim.world.transfer_leadership(ONE, Some(TWO))).unwrap();
+    sim.run(5);
+    assert_eq!(sim.rejections(), [(id, Rejection::NoElectionQuorum { responding: 3, needed: 4 })]);
+    sim.commits_write(ONE);
+}
+
 fn new_voters_must_be_able_to_elect_and_to_commit<P: MessageNames>() {
     let mut sim = split_after_two::<P>();
-    sim.request_members(ONE, &[ONE, TWO, THREE, FOUR], &[]);
-    sim.request_members(ONE, &[ONE], &[]);
-    sim.run(1);
+    for voters in [&[ONE, TWO, THREE, FOUR][..], &[ONE]] {
+        let target = sim.world.members(0, voters.iter().copied(), []);
+        no_violation(sim.world.change_membership(ONE, target));
+        sim.run(5);
+    }
     let reasons: Vec<Rejection> = sim.rejections().into_iter().map(|(_, reason)| reason).collect();
     assert!(
         matches!(reasons[..], [Rejection::NoLiveMajority { .. }, Rejection::InvalidMembership { .. }]),

@@ -18,11 +18,11 @@ pub(crate) fn with_spare_nodes(nodes: u64, spare_nodes: u64, window: u64) -> Wor
 }
 
 impl<P: MessageNames> Sim<P> {
-    /// Requests this configuration at a node, in one change.
+    /// Requests this configuration at a node, in one change. A leader proposes it without asking the voters.
     pub(crate) fn request_members(&mut self, node: NodeId, voters: &[NodeId], learners: &[NodeId]) -> RequestId {
         let version = self.membership(node).version;
         let target = self.world.members(version, voters.iter().copied(), learners.iter().copied());
-        no_violation(self.world.change_membership(node, target)).expect("the node runs")
+        no_violation(self.world.change_unconfirmed(node, target)).expect("the node runs")
     }
 
     pub(crate) fn membership(&self, node: NodeId) -> Membership {
@@ -49,7 +49,7 @@ impl<P: MessageNames> Sim<P> {
         match next_step(&current, &target) {
             None => self.world.is_membership_stable(),
             Some(step) => {
-                no_violation(self.world.change_membership(leader, step));
+                no_violation(self.world.change_unconfirmed(leader, step));
                 false
             }
         }
