@@ -175,6 +175,7 @@ pub fn start<E: Engine>(config: ReplicaConfig, parts: Parts) -> Result<Replica, 
     let (node, boot, engines) = (engine.node, engine.boot, engine.order(E::ENGINES));
     let settings = settings.staggered(node);
     let attempt_timeout = ATTEMPT_TIMEOUT_MARGIN + engine.timing.election_timeout;
+    let admin_timeout = attempt_timeout + consensus_api::membership_change::confirmation_timeout(&engine.timing);
     let silence = QuorumSilence::new(engine.timing.clone());
     let histories = Histories::load(&*parts.log).map_err(ReplicaError::Log)?;
     let rollbacks = RollbackCheck::new(&engine, histories, parts.log.is_synced(), runtime::random());
@@ -246,7 +247,17 @@ pub fn start<E: Engine>(config: ReplicaConfig, parts: Parts) -> Result<Replica, 
     };
     let driver = runtime::spawn(driver.run());
     runtime::spawn(supervise(driver, transport, workers, shutdown, pending.clone(), stopped_sender, receiver_task));
-    Ok(Replica { engines, node, attempt_timeout, requests: request_sender, digests, pending, shared, stopped })
+    Ok(Replica {
+        engines,
+        node,
+        attempt_timeout,
+        admin_timeout,
+        requests: request_sender,
+        digests,
+        pending,
+        shared,
+        stopped,
+    })
 }
 
 /// The threads beside the engine's task, and the channels to them.

@@ -17,7 +17,8 @@ use tokio::sync::oneshot;
 use super::batch_channel;
 use super::handle::{Node, RETRY_PAUSE, Shared, may_retry, time_until};
 use crate::machine::{
-    AGE_MAX, BatchedCommand, BoxError, CommandBatch, Envelope, Format, KEYS_MAX, Machine, Outcome, Progress, SessionId, encoding,
+    AGE_MAX, BatchedCommand, BoxError, CommandBatch, Envelope, Format, KEYS_MAX, Machine, Outcome, Progress, SessionId,
+    encoding,
 };
 
 /// The maximum length of an idempotency key, in bytes.

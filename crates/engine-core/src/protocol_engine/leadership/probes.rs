@@ -50,6 +50,8 @@ impl<P: Protocol> ProtocolEngine<P> {
         match probe {
             Probe::Request { .. } | Probe::Measure(_) if self.is_disk_stalled() => {}
             Probe::Clock(log_time) => self.on_clock_reading(from, log_time),
+            Probe::Confirm(index) => self.on_confirm(from, index),
+            Probe::Confirmed(index) => self.on_confirmed(from, index),
             Probe::Measure(request) => self.on_measure(from, request),
             Probe::Measurement(measurement) => self.on_measurement(from, *measurement),
             Probe::Request { sent_at_micros, probes_voters } => {
