@@ -26,9 +26,9 @@ use crate::history::{Comparison, Histories, Run, Stamp};
 
 /// The first byte of a [`Greeting`], which uses the control lane so that no snapshot delays it.
 pub(crate) const GREETING_TAG: u8 = 0xe3;
-/// How long a starting node that could go ahead still waits for the other members, beyond an election timeout. Any of
-/// them may have the only evidence, and nodes that are started together need different times to open their stores.
-const STRAGGLER_WAIT: Duration = Duration::from_millis(1500);
+/// How long a starting node that could go ahead still waits for the other members. Any of them may have the only evidence,
+/// and nodes that are started together need different times to open their stores.
+const STRAGGLER_WAIT: Duration = Duration::from_secs(2);
 
 /// All that a node knows of the stores' histories.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,7 +74,6 @@ pub(crate) struct RollbackCheck {
     is_synced: bool,
     /// The minimum time between two questions to one peer, and between two stamps that are stored without a write.
     interval: Duration,
-    straggler_wait: Duration,
     histories: Histories,
     phase: Phase,
     /// The last write that was handed to the log, and the last write that is durable.
@@ -106,7 +105,6 @@ impl RollbackCheck {
             run,
             is_synced,
             interval: config.timing.heartbeat_interval,
-            straggler_wait: STRAGGLER_WAIT + config.timing.election_timeout,
             histories: stored.unwrap_or_default(),
             phase: store.map_or(Phase::Admitted, |_| Phase::Waiting { until: MonoTime::NEVER }),
             written: WriteId(0),
@@ -243,7 +241,7 @@ impl RollbackCheck {
         let has_answered = |node| node == self.node || self.answered.contains(&node);
         // The members that this node knows may be gone, but then a quorum of later members has admitted its peer.
         if self.has_admitted_peer || members.quorums().reached(has_answered) {
-            until = until.min(now + self.straggler_wait);
+            until = until.min(now + STRAGGLER_WAIT);
         }
         if now < until && !members.members.keys().copied().all(has_answered) {
             self.phase = Phase::Waiting { until };
