@@ -30,7 +30,7 @@ pub(crate) struct Run {
 
 /// The latest run of each member, as the sender of a message knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Stamp(pub(crate) Vec<Run>);
+pub(crate) struct VersionVector(pub(crate) Vec<Run>);
 
 /// The runs of one store, with the oldest first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,14 +109,14 @@ impl Histories {
     }
 
     /// Returns the latest runs of the members and of the store `own`.
-    pub(crate) fn stamp(&self, own: Option<StoreId>, members: &Membership) -> Stamp {
+    pub(crate) fn stamp(&self, own: Option<StoreId>, members: &Membership) -> VersionVector {
         let included = self.0.iter().filter(|(store, history)| is_in_use(**store, history, own, members));
-        Stamp(included.map(|(_, history)| history.latest).collect())
+        VersionVector(included.map(|(_, history)| history.latest).collect())
     }
 
     /// Returns whether all runs of a stamp are known, and have no more writes than they can have had. If not, only the
     /// whole histories can tell why.
-    pub(crate) fn explains(&self, own: Option<StoreId>, stamp: &Stamp) -> bool {
+    pub(crate) fn explains(&self, own: Option<StoreId>, stamp: &VersionVector) -> bool {
         stamp.0.iter().all(|run| match self.0.iter().find(|(_, history)| history.latest.id == run.id) {
             Some((store, history)) => Some(*store) != own || run.writes <= history.latest.writes,
             None => {
@@ -127,7 +127,7 @@ impl Histories {
     }
 
     /// Adopts the higher counts of a stamp. Returns whether it had any.
-    pub(crate) fn advance(&mut self, stamp: &Stamp) -> bool {
+    pub(crate) fn advance(&mut self, stamp: &VersionVector) -> bool {
         let mut has_advanced = false;
         for History { latest, .. } in self.0.values_mut() {
             if let Some(run) = stamp.0.iter().find(|run| run.id == latest.id && run.writes > latest.writes) {

@@ -4,7 +4,7 @@ use consensus_api::LogIndex;
 use serde::{Deserialize, Serialize};
 
 use crate::consistency_check::HashReport;
-use crate::history::Stamp;
+use crate::history::VersionVector;
 use crate::log_summary::LogSummary;
 use crate::transfer::{CatchUpPosition, TransferMessage};
 
@@ -13,7 +13,7 @@ pub(crate) enum ReplicaMessage {
     /// Part of the transfer of a snapshot.
     Transfer(TransferMessage),
     /// The sender's recent hashes; see [`crate::consistency_check`].
-    AppliedHashes(Stamp, HashReport),
+    AppliedHashes(VersionVector, HashReport),
     /// The sender's tables are damaged, and it needs a snapshot that covers this index; see [`crate::repair`].
     SnapshotWanted { at_least: LogIndex },
     /// The ballots of the sender's newest entries; see [`crate::log_summary`].

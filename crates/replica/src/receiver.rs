@@ -11,7 +11,7 @@ use tokio::sync::mpsc::Sender;
 use crate::clock;
 use crate::consistency_check::HashReport;
 use crate::early_reply::EarlyReplyMessage;
-use crate::history::Stamp;
+use crate::history::VersionVector;
 use crate::log_summary::LogSummary;
 use crate::message::ReplicaMessage;
 use crate::rollback_check::{GREETING_TAG, Greeting};
@@ -23,7 +23,7 @@ use crate::watchdog::{Iteration, Watchdog};
 pub(crate) struct PeerMessage<M> {
     pub(crate) from: NodeId,
     /// The stamp of a message that can change what this node commits or whether it stops.
-    pub(crate) stamp: Option<Stamp>,
+    pub(crate) stamp: Option<VersionVector>,
     pub(crate) content: PeerContent<M>,
 }
 

@@ -9,7 +9,7 @@
 //!                └ a member has seen more of this store ─▶ stop
 //! ```
 //!
-//! - Every message carries a [`Stamp`], which tells how far the sender knows each member's [history](crate::history). A
+//! - Every message carries a [`VersionVector`], which tells how far the sender knows each member's [history](crate::history). A
 //!   message whose stamp the receiver cannot explain waits until the two nodes have exchanged their whole histories.
 //! - Every write to the log stores the current stamp in the same batch, so evidence costs no sync. A node that has
 //!   nothing to write hands the stamp to the operating system, which keeps it through a crash of the process.
@@ -22,7 +22,7 @@ use std::time::Duration;
 use consensus_api::{EngineConfig, Membership, MonoTime, NodeId, StoreId, WriteId};
 use serde::{Deserialize, Serialize};
 
-use crate::history::{Comparison, Histories, Run, Stamp};
+use crate::history::{Comparison, Histories, Run, VersionVector};
 
 /// The first byte of a [`Greeting`], which uses the control lane so that no snapshot delays it.
 pub(crate) const GREETING_TAG: u8 = 0xe3;
@@ -60,7 +60,7 @@ pub(crate) struct Output {
     /// The histories to store durably. Report the completion to [`RollbackCheck::on_runs_stored`].
     pub(crate) runs: Option<Histories>,
     /// The stamp to store, which needs no sync of its own.
-    pub(crate) stamp: Option<Stamp>,
+    pub(crate) stamp: Option<VersionVector>,
 }
 
 #[derive(Debug)]
@@ -134,18 +134,18 @@ impl RollbackCheck {
     }
 
     /// Returns the stamp for a message, or `None` if this node may not send yet.
-    pub(crate) fn stamp(&self, members: &Membership) -> Option<Stamp> {
+    pub(crate) fn stamp(&self, members: &Membership) -> Option<VersionVector> {
         (self.phase == Phase::Admitted).then(|| self.histories.stamp(self.store, members))
     }
 
     /// Returns the stamp that must be stored together with this write.
-    pub(crate) fn on_write(&mut self, write: WriteId, members: &Membership) -> Stamp {
+    pub(crate) fn on_write(&mut self, write: WriteId, members: &Membership) -> VersionVector {
         self.written = write;
         self.stamp_to_store(members)
     }
 
     /// Returns a stamp that counts all writes so far. The log stores it only together with them or after them.
-    pub(crate) fn stamp_to_store(&mut self, members: &Membership) -> Stamp {
+    pub(crate) fn stamp_to_store(&mut self, members: &Membership) -> VersionVector {
         self.has_unstored_stamp = false;
         let mut stamp = self.histories.stamp(self.store, members);
         if let Some(own) = stamp.0.iter_mut().find(|run| run.id == self.run && !self.is_waiting()) {
@@ -176,7 +176,7 @@ impl RollbackCheck {
     }
 
     /// Returns whether a message with this stamp may be used. Otherwise asks its sender for its histories.
-    pub(crate) fn accepts(&mut self, from: NodeId, stamp: &Stamp) -> bool {
+    pub(crate) fn accepts(&mut self, from: NodeId, stamp: &VersionVector) -> bool {
         let is_accepted = self.phase == Phase::Admitted && self.histories.explains(self.store, stamp);
         if is_accepted {
             self.has_unstored_stamp |= self.histories.advance(stamp);

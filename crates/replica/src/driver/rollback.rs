@@ -9,7 +9,7 @@ use consensus_api::{Engine, HistoryUpdate, Input, Lane, MonoTime, NodeId, Outgoi
 use serde::Serialize;
 
 use super::Driver;
-use crate::history::{Comparison, Stamp};
+use crate::history::{Comparison, VersionVector};
 use crate::receiver::PeerMessage;
 use crate::rollback_check::{GREETING_TAG, Greeting};
 use crate::writer::LogChange;
@@ -114,7 +114,7 @@ impl<E: Engine> Driver<E> {
     }
 
     /// Returns the stamp for a message, or `None` if this node may not send yet.
-    pub(super) fn stamp(&self) -> Option<Stamp> {
+    pub(super) fn stamp(&self) -> Option<VersionVector> {
         self.rollbacks.stamp(&self.shared.status.borrow().engine.membership)
     }
 
