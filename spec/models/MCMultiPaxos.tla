@@ -118,9 +118,11 @@ Compacted ==
 
 NewVoters ==
     [script |-> Move \o Elect(22, 3) \o Repropose(22, 3) \o Repropose(22, 3),
-     choices |-> {<<"RequestPromises", 2, 3>>, <<"SendLearned", 4, 3>>, <<"ProposeOrQueue", 2, 2>>,
-                  <<"ProposeNoops", 2, 0>>},
+     choices |-> {<<"RequestPromises", 2, 3>>, <<"SendLearned", 4, 3>>, <<"ProposeOrQueue", 2, 2>>},
      links |-> {{2, 3}, {2, 4}}, slow |-> {}]
+
+\* A leader that is not established proposes only no-ops.
+NewVotersNoop == [NewVoters EXCEPT !.choices = {<<"ProposeNoops", 2, 0>>}]
 
 ImmediateChange ==
     [script |-> Lead(11, 2) \o Do("ChangeMembership", 1, {1, 2, 3}) \o Copy(11, 2),
