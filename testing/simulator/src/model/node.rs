@@ -186,6 +186,20 @@ fn exceeds_last_step(message: &dyn Any, scope: &Scope) -> bool {
     }
 }
 
+/// Returns the responses to Multi-Paxos' `NewLeader` messages if the search leaves these out. Each exchange would multiply the
+/// states, and the invariants of this model do not depend on it. `spec/MultiPaxos.tla` checks it.
+fn assumed_acknowledgements<P: Checkable>(messages: &[Outgoing<P::Message>], scope: &Scope) -> Vec<Input<P::Message>> {
+    use engine_multipaxos::Message::{NewLeader, NewLeaderAck};
+    let response = |outgoing: &Outgoing<P::Message>| {
+        let EngineMessage::Protocol(NewLeader(fact)) = (&outgoing.message as &dyn Any).downcast_ref()? else {
+            return None;
+        };
+        let ack: Box<dyn Any> = Box::new(EngineMessage::Protocol(NewLeaderAck(fact.ballot)));
+        Some(Input::Message { from: outgoing.to, message: *ack.downcast().ok()? })
+    };
+    messages.iter().filter(|_| !scope.all_messages).filter_map(response).collect()
+}
+
 /// Whether the message announces that a slot of QuePaxa has decided a value for which `is_wanted` holds.
 pub(crate) fn announces_decision(message: &dyn Any, is_wanted: impl Fn(ValueId) -> bool) -> bool {
     match message.downcast_ref::<EngineMessage<Message>>() {
@@ -356,6 +370,9 @@ impl<'a, P: Checkable> Step<'a, P> {
                     },
                 );
             }
+            let acknowledgements = assumed_acknowledgements::<P>(&messages, self.scope);
+            is_done &= acknowledgements.is_empty();
+            acknowledgements.into_iter().for_each(|input| core.step(now, input));
             self.send(messages);
             actions.apply.into_iter().flat_map(Record::into_entries).for_each(|entry| self.apply(entry));
             if let Some(write) = actions.write {

@@ -12,7 +12,10 @@ use crate::protocol::describe;
 
 impl DescribedProtocol for MultiPaxosProtocol {
     const FAMILY: Family = Family::Paxos;
-    const UNMODELLED: UnmodelledMessages = UnmodelledMessages::BUILT_IN;
+    const UNMODELLED: UnmodelledMessages = UnmodelledMessages {
+        by_default: &["Heartbeat", "Nack", "Propose", "NewLeader"],
+        ..UnmodelledMessages::BUILT_IN
+    };
 
     fn claims(message: &Message) -> DurableClaims {
         match message {
