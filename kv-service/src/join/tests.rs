@@ -94,6 +94,7 @@ fn temporary_errors_are_retried_and_permanent_ones_are_final() {
 #[test]
 fn a_node_joins_as_a_learner_with_its_store_and_address() {
     let expected = MemberRequest {
+        force: false,
         id: 4,
         address: Some("127.0.0.1:7004".into()),
         store: Some(StoreId(44).to_string()),

@@ -112,7 +112,7 @@ async fn planned_changes_of_the_leader_extend_nothing(engine: &str) {
     let session = grant_both(&cluster, ids[0], ttl).await;
     for next in [ids[1], ids[2]] {
         sleep(2 * SECOND).await;
-        cluster.node(next).unwrap().transfer_leadership(Some(next)).await.unwrap();
+        cluster.node(next).unwrap().replica().transfer_leadership(Some(next), TIMEOUT).await.unwrap();
     }
     sleep(2 * SECOND).await;
     let next = if engine == "raft" { quorate::MULTI_PAXOS } else { quorate::RAFT };
