@@ -469,7 +469,7 @@ fn the_log_time_does_not_advance_during_failed_transfers() {
         assert_eq!(node.rejections(), [Rejection::TransferFailed { to: Some(NodeId(3)) }]);
     }
     let times: Vec<u64> = node.disk.entries.values().map(|entry| entry.log_time.millis).collect();
-    assert_eq!(times, [0; 5]);
+    assert_eq!(times, vec![0; 5 + ticks(&node)]);
 }
 
 #[test]

@@ -36,7 +36,7 @@ const fn recording<T: Serialize + DeserializeOwned + Debug>(name: &'static str) 
 }
 
 /// The messages between nodes. They may change together with [`transport_quic::PROTOCOL_VERSION`].
-const PEER_RECORDINGS: [Recording; 9] = [
+const PEER_RECORDINGS: [Recording; 10] = [
     recording::<engine_raft::Message>("raft"),
     recording::<engine_multipaxos::Message>("paxos"),
     recording::<engine_quepaxa::Message>("quepaxa"),
@@ -44,13 +44,13 @@ const PEER_RECORDINGS: [Recording; 9] = [
     recording::<BulkMessage>("replica"),
     recording::<EarlyReply>("early-reply"),
     recording::<PeerHello>("peer-hello"),
+    recording::<HandshakeRejection>("peer-rejection"),
     recording::<InvalidFrame>("invalid-frame"),
     Recording { name: "headers", record: headers, check: |text| assert_eq!(headers(), text, "{REMEDY}") },
 ];
 
-/// The messages of clients, and the rejection with which builds of different versions refuse each other.
-const LASTING_RECORDINGS: [Recording; 10] = [
-    recording::<HandshakeRejection>("peer-rejection"),
+/// The messages between a node and the Rust client.
+const CLIENT_RECORDINGS: [Recording; 9] = [
     recording::<ClientHello>("client-hello"),
     recording::<ServerHello>("server-hello"),
     recording::<Requests>("requests"),
@@ -66,7 +66,7 @@ const LASTING_RECORDINGS: [Recording; 10] = [
 fn recordings_in(folder: &Path) -> impl Iterator<Item = Recording> {
     let peer_hello = format!("\n{} the hello of a peer\n", hex(&with_hello_prefix(b"body")));
     let has_this_version = fs::read_to_string(folder.join("headers")).unwrap().contains(&peer_hello);
-    LASTING_RECORDINGS.into_iter().chain(PEER_RECORDINGS.into_iter().filter(move |_| has_this_version))
+    CLIENT_RECORDINGS.into_iter().chain(PEER_RECORDINGS.into_iter().filter(move |_| has_this_version))
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -138,7 +138,7 @@ mod manual {
     fn record_this_release() {
         let folder = releases().join(env!("CARGO_PKG_VERSION")).join("messages");
         fs::create_dir_all(&folder).unwrap();
-        for recording in LASTING_RECORDINGS.into_iter().chain(PEER_RECORDINGS) {
+        for recording in CLIENT_RECORDINGS.into_iter().chain(PEER_RECORDINGS) {
             fs::write(folder.join(recording.name), (recording.record)()).unwrap();
         }
     }

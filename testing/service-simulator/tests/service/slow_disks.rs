@@ -74,7 +74,8 @@ async fn a_read_does_not_wait_for_its_timeout_at_a_node_whose_disk_hangs(engine:
         sleep(SECOND / 10).await;
         let since = Instant::now();
         let outcome = get(&cluster, ids[hung]).await;
-        assert!(outcome.is_err() && since.elapsed() <= 3 * SECOND, "{outcome:?} after {:?}", since.elapsed());
+        // The node waits for 3 s instead of 5 s, and the client's retries fail at once.
+        assert!(outcome.is_err() && since.elapsed() < 4 * SECOND, "{outcome:?} after {:?}", since.elapsed());
     }
 }
 

@@ -261,7 +261,10 @@ impl Configurations {
 
     /// Records a chosen entry that names a leader. The leader must be a voter, and its round must be new.
     fn add_leader(&mut self, index: LogIndex, epoch: Epoch) -> Result<(), Violation> {
-        let (before, ballot) = (self.ballot_at(index), epoch.ballot);
+        // Only QuePaxa has an epoch before the first leader of an era.
+        let (era, ballot) = (self.era_at(index), epoch.ballot);
+        let has_epoch = self.families.is_quepaxa(era) || self.epoch_at(index).is_some();
+        let before = if has_epoch { self.ballot_at(index) } else { era.first_ballot() };
         self.epochs.insert(index, Some(epoch));
         if ballot.round <= before.round || ballot.era() != before.era() {
             return violated!("leadership", "epoch {ballot}, chosen at {index}, does not follow {before}");

@@ -60,7 +60,7 @@ fn a_crash_of_the_leader_delays_writes_far_less_than_an_election_timeout() {
 #[test]
 fn a_claim_does_not_wait_behind_a_backlog_of_hedged_writes() {
     for seed in 1..=5 {
-        let mut config = with_hedging_delay(1, seed);
+        let mut config = with_hedging_delay(0, seed);
         config.limits = config.limits.with(|limits| limits.uncommitted_bytes_max = 2_000);
         let mut sim = warm(config);
         sim.inject(Fault::SlowDisks(Duration::from_millis(300)), seed);
