@@ -554,6 +554,11 @@ impl Checks {
         self.decisions.installed(node, state.position.index);
     }
 
+    /// Returns the ballot of the epoch that follows a chosen entry.
+    pub(crate) fn epoch_after(&self, index: LogIndex) -> Ballot {
+        self.configurations.ballot_at(index.next())
+    }
+
     pub(crate) fn log_after_install(&mut self, node: NodeId, log: &LogAfterInstall) -> Result<(), Violation> {
         let found = self.installation.log_after_install(node, log);
         self.report(found)

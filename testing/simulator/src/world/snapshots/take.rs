@@ -1,6 +1,8 @@
 //! Takes snapshots and trims the log, in place of the driver's threads.
 
-use consensus_api::{AppliedState, Input, LogId, LogIndex, LogStore, NodeId, SharedEntry, SnapshotStore, StateMachine};
+use consensus_api::{
+    AppliedState, EngineStatus, Input, LogId, LogIndex, LogStore, NodeId, SharedEntry, SnapshotStore, StateMachine,
+};
 use replica::trim_target;
 
 use super::{SnapshotReport, TrimRequest, covered_indexes};
@@ -178,9 +180,12 @@ impl World {
         self.request_log.installed(id, (base.index, new_era), &mut self.checks.exemptions);
         // The end of an era removes its void entries.
         let after = self.status(id).filter(|status| status.ballot.era() == era);
-        // In the general family, a membership change may void the later entries too.
-        let after = after
-            .filter(|it| !self.engine.families.is_general(era) || it.membership.version == before.membership.version);
+        // In the general family, a membership change or a new epoch may void the later entries too.
+        let has_stop_sign = |after: &EngineStatus| {
+            after.membership.version != before.membership.version
+                || self.checks.epoch_after(before.commit_index) != self.checks.epoch_after(after.commit_index)
+        };
+        let after = after.filter(|after| !self.engine.families.is_general(era) || !has_stop_sign(after));
         let old_last = if self.engine.families.is_quepaxa(era) { self.last_valid_index(id) } else { Some(old_last) };
         if is_known && let Some((old_last, new_last)) = old_last.zip(after.map(|status| status.last_index)) {
             self.checks.log_after_install(
