@@ -468,6 +468,7 @@ fn the_log_time_does_not_advance_during_failed_transfers() {
         node.tick(100);
         assert_eq!(node.rejections(), [Rejection::TransferFailed { to: Some(NodeId(3)) }]);
     }
+    node.sync();
     let times: Vec<u64> = node.disk.entries.values().map(|entry| entry.log_time.millis).collect();
     assert_eq!(times, vec![0; 5 + ticks(&node)]);
 }
