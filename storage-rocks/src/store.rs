@@ -196,13 +196,15 @@ impl RocksStore {
         files::sync_directory(&self.path).and(written)
     }
 
-    /// Returns the peers that this node met while its directory had format 18. Later peers are in the log's history.
+    /// Returns the previous start of this store, and the last start of each peer that it met while it had format 18.
     ///
     /// # Errors
-    /// Fails if their note exists but cannot be read.
-    pub fn early_peers(&self) -> Result<Vec<NodeId>, StorageError> {
-        let starts: Option<BTreeMap<NodeId, StoreStart>> = files::read_note(&self.path.join(directory::PEER_STARTS))?;
-        Ok(starts.unwrap_or_default().into_keys().collect())
+    /// Fails if the note of the peers exists but cannot be read.
+    pub fn counted_starts(&self) -> Result<BTreeMap<NodeId, StoreStart>, StorageError> {
+        let mut starts: BTreeMap<_, _> = files::read_note(&self.path.join(directory::PEER_STARTS))?.unwrap_or_default();
+        let StoreIdent { owner, store, boots, .. } = self.ident();
+        starts.extend((boots > 1).then(|| (owner.node, StoreStart { store, boots: boots - 1, incarnation: 0 })));
+        Ok(starts)
     }
 
     /// Returns the data directory.

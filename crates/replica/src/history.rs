@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::{LogStore, Membership, NodeId, StoreError, StoreId, codec};
+use consensus_api::{HistoryUpdate, LogStore, Membership, NodeId, StoreError, StoreId, StoreStart, codec};
 use serde::{Deserialize, Serialize};
 
 /// The number of runs that a history keeps, which bounds the size of a greeting. Older evidence proves nothing.
@@ -84,6 +84,17 @@ impl Histories {
             histories.advance(&codec::decode(&stamp).map_err(StoreError::fatal)?);
         }
         Ok(Some(histories))
+    }
+
+    /// Turns counts of starts into histories. All those starts of a store form its first run, in which each counts as a write.
+    fn of_counted_starts(starts: &BTreeMap<NodeId, StoreStart>) -> Histories {
+        let mut histories = Histories::default();
+        for (node, start) in starts {
+            // Every node must find the same id, so it depends only on the store's id, which is random too.
+            let id = StoreStart { store: start.store, boots: 0, incarnation: 0 }.boot_id();
+            histories.begin_run(*node, start.store, Run { id, writes: start.boots });
+        }
+        histories
     }
 
     pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> {
@@ -189,6 +200,20 @@ pub fn known_nodes(log: &impl LogStore) -> Result<Vec<NodeId>, StoreError> {
     Ok(Histories::load(log)?.unwrap_or_default().nodes().collect())
 }
 
+/// Gives a log that has no history yet the last start of each store, including its own, from the time before. So a copy that
+/// lacks such a start is recognised too. Every store that a peer may have seen must do this before its replica starts.
+///
+/// # Errors
+/// Fails if the log cannot be read or written.
+pub fn begin_history(log: &impl LogStore, starts: &BTreeMap<NodeId, StoreStart>) -> Result<(), StoreError> {
+    if starts.is_empty() || log.history()?.is_none_or(|stored| stored.runs.is_some()) {
+        return Ok(());
+    }
+    let runs = codec::encode(&Histories::of_counted_starts(starts)).map_err(StoreError::fatal)?;
+    let stamp = codec::encode(&VersionVector::default()).map_err(StoreError::fatal)?;
+    log.write_with_history(&[], &HistoryUpdate { runs: Some(runs), stamp })
+}
+
 #[cfg(test)]
 mod tests {
     use consensus_api::SeededRandom;
@@ -239,6 +264,21 @@ mod tests {
                     assert!(!seen.explains(None, &later.stamp(Some(STORE), &Membership::default())), "seed {seed}");
                 }
             }
+        }
+    }
+
+    #[test]
+    fn a_copy_that_lacks_a_counted_start_has_gone_back() {
+        let after = |boots, incarnation| {
+            Histories::of_counted_starts(&[(NodeId(2), StoreStart { store: STORE, boots, incarnation })].into())
+        };
+        let seen = after(5, 77);
+        let went_back = Comparison::OwnStoreWentBack;
+        for (boots, expected) in [(4, went_back), (5, Comparison::Agrees), (6, Comparison::Agrees)] {
+            let mut own = after(boots, 0);
+            assert_eq!(own.compare(Some(STORE), &seen), expected, "{boots} starts");
+            own.begin_run(NodeId(2), STORE, Run { id: 1, writes: 100 });
+            assert_eq!(own.compare(Some(STORE), &seen), expected, "{boots} starts and a run");
         }
     }
 

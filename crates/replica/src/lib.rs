@@ -126,7 +126,7 @@ pub use error::{Difference, Divergence, FatalError, OldCopy, PartError, ReplicaE
 pub use factory::EngineFactory;
 pub use handle::Replica;
 pub use histogram::Histogram;
-pub use history::known_nodes;
+pub use history::{begin_history, known_nodes};
 pub use holes::Holes;
 pub use log_summary::{LogSummary, ReportedLog, SummaryRange};
 pub use members::{ChangeError, StableMembers};

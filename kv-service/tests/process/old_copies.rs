@@ -8,7 +8,7 @@ use crate::cli::{program, run};
 use crate::harness::{Cluster, wait_for};
 
 /// Copies a directory as a user does. Repeated if a file vanishes meanwhile.
-async fn copy_directory(from: &Path, to: &Path) {
+pub async fn copy_directory(from: &Path, to: &Path) {
     wait_for("a complete copy", async || {
         let _ = fs::remove_dir_all(to);
         Command::new("cp").arg("-r").args([from, to]).status().unwrap().success().then_some(())
@@ -16,7 +16,7 @@ async fn copy_directory(from: &Path, to: &Path) {
     .await;
 }
 
-async fn assert_refuses_to_run(cluster: &mut Cluster, id: u64, reason: &str) {
+pub async fn assert_refuses_to_run(cluster: &mut Cluster, id: u64, reason: &str) {
     let mark = cluster.mark(id);
     cluster.run(id);
     assert_eq!(cluster.wait_for_exit(id).await.code(), Some(1));

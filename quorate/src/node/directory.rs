@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use consensus_api::{Era, NodeId, SnapshotId, Store, StoreError, StoreOwner};
+use consensus_api::{Era, SnapshotId, Store, StoreError, StoreOwner};
 use replica::scrub::{Scrub, ScrubPass};
 use storage_rocks::{MEMORY_BYTES_DEFAULT, Restore, RocksStore, StorageError, StoreOptions};
 
@@ -80,8 +80,8 @@ fn open(directory: &Path, owner: StoreOwner) -> Result<RocksStore, StorageError>
 }
 
 impl SupervisedStore for RocksStore {
-    fn early_peers(&self) -> Result<Vec<NodeId>, StoreError> {
-        Ok(RocksStore::early_peers(self)?)
+    fn begin_history(&self) -> Result<(), StoreError> {
+        replica::begin_history(&*self.log(), &self.counted_starts()?)
     }
 
     fn mark_outdated(&self) -> Result<(), StoreError> {

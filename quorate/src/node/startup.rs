@@ -93,6 +93,7 @@ impl<S: SupervisedStore> Listening<S> {
     /// Continues in the store's cluster. A peer that never belonged to it shows that the settings are for another one.
     fn resume(self, cluster: ClusterId) -> Result<Ready<S>, StartError> {
         let founders = Membership::of_voters(self.store.ident().initial.founders);
+        self.store.begin_history().map_err(StartError::store)?;
         let met = known_peers(&*self.store).map_err(StartError::store)?;
         // A directory of format 18 has no record of the nodes that were met over a transport of the program.
         let has_record = !matches!(self.link, Link::Custom(_));

@@ -15,9 +15,9 @@ pub trait SupervisedStore: Store {
     /// Whether the log never waits, so that the engine's task may write it.
     const HAS_QUICK_LOG: bool = false;
 
-    /// Returns the peers that the node has met before its log began to keep a history.
-    fn early_peers(&self) -> Result<Vec<NodeId>, StoreError> {
-        Ok(Vec::new())
+    /// Gives a log without a history what the store knows of [earlier starts](replica::begin_history).
+    fn begin_history(&self) -> Result<(), StoreError> {
+        Ok(())
     }
 
     /// Makes sure that the store is never opened again, because a peer has seen a later state of it.
@@ -69,8 +69,8 @@ impl SupervisedStore for memory::MemoryStore {
 
 /// Returns the other nodes that the store's node has met or heard of.
 pub(super) fn known_peers(store: &impl SupervisedStore) -> Result<Vec<NodeId>, StoreError> {
-    let (known, node) = ([store.early_peers()?, replica::known_nodes(&*store.log())?], store.ident().owner.node);
-    Ok(known.into_iter().flatten().filter(|peer| *peer != node).collect())
+    let (known, node) = (replica::known_nodes(&*store.log())?, store.ident().owner.node);
+    Ok(known.into_iter().filter(|peer| *peer != node).collect())
 }
 
 /// Marks the store as outdated. A failure is only logged, because the node stops anyway.

@@ -11,6 +11,7 @@ use crate::backup::start_restored;
 use crate::cli::{PROGRAM, run};
 use crate::etcd::leases::{attach, grant, remaining_s, wait_for_key};
 use crate::harness::Cluster;
+use crate::old_copies::{assert_refuses_to_run, copy_directory};
 use crate::writers::{self, Journal, Writers};
 
 const NODES: [u64; 3] = [1, 2, 3];
@@ -101,6 +102,26 @@ async fn the_builds_refuse_each_other_and_the_upgrade_can_still_be_completed(eng
     assert_eq!(cluster.wait_until_up(1).await.members.len(), NODES.len());
 }
 
+async fn an_old_copy_that_appears_during_the_upgrade_is_refused(engine: &'static str) {
+    let mut cluster = start_previous(engine).await;
+    let copy = cluster.directory.path().join("copy");
+    cluster.signal(3, "TERM");
+    cluster.wait_for_exit(3).await;
+    copy_directory(&cluster.data_dir(3), &copy).await;
+    cluster.start_all().await;
+    cluster.kill(2);
+    cluster.http_client(&[1, 3]).put_until_ok("k", "after the copy").await;
+    stop_for_upgrade(&mut cluster).await;
+    cluster.node(3).data_dir = copy;
+    for id in [1, 2] {
+        cluster.run(id);
+        cluster.wait_until_up(id).await;
+    }
+    assert_refuses_to_run(&mut cluster, 3, "went back in time").await;
+    cluster.leader_of(&[1, 2]).await;
+    assert_eq!(cluster.http_client(&[1, 2]).get("k").await.unwrap().as_deref(), Some("after the copy"));
+}
+
 async fn clients_of_the_previous_build_work_with_this_build(engine: &'static str) {
     let mut cluster = Cluster::start_with_etcd(engine, 3, &FLAGS).await;
     let (clients, load) = (MixedClients::start(&cluster, &previous()).await, NativeLoad::start(&cluster, &previous()));
@@ -124,6 +145,7 @@ tests!(@groups [ignore = "needs the previous build: make test-upgrade"]
     each_engine: [
         an_upgrade_keeps_keys_sessions_and_leases,
         the_builds_refuse_each_other_and_the_upgrade_can_still_be_completed,
+        an_old_copy_that_appears_during_the_upgrade_is_refused,
         clients_of_the_previous_build_work_with_this_build,
     ],
 );
