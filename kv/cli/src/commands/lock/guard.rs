@@ -170,6 +170,8 @@ async fn supervise(
                 Some(Message::Signal(number)) => {
                     // The group may just have ended.
                     let _ = Signal::from_named_raw(number).map(|signal| kill_process_group(command, signal));
+                    // A command that has read from the terminal is stopped, and would never handle the signal.
+                    let _ = kill_process_group(command, Signal::CONT);
                 }
                 Some(Message::Lost(reason)) => break Err(reason),
                 None => {
