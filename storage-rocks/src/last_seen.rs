@@ -1,11 +1,11 @@
 //! The note `log/last-seen`, which holds the latest [stamp](consensus_api::HistoryUpdate::stamp) of a node that has nothing
 //! to write.
 //!
-//! The note is overwritten without a sync, so it delays no write. It survives a crash of the process. After a power
+//! The note is replaced without a sync, so it delays no write. It survives a crash of the process. After a power
 //! failure it may be older, damaged or missing, and the stamp of the log's last batch remains.
 
-use std::fs::File;
-use std::os::unix::fs::FileExt;
+use std::fs::{self, File};
+use std::io::Write;
 use std::path::Path;
 
 use bytes::Bytes;
@@ -14,18 +14,25 @@ use consensus_api::{Data, codec};
 use crate::error::StorageError;
 use crate::files;
 
-const NAME: &str = "last-seen";
+/// The note, and its successor until that is complete.
+const NAMES: [&str; 2] = ["last-seen", "last-seen.next"];
 
-/// Overwrites the note in the log's directory. A failure is ignored, because the next batch stores a later stamp.
+/// Replaces the note in the log's directory. A failure is ignored, because the next batch stores a later stamp.
 pub(crate) fn write(directory: &Path, stamp: &Bytes) {
     let Ok(bytes) = codec::encode(&Data(stamp.clone())) else { return };
-    // Truncating first would leave a moment without a note, and makes ext4 flush the file when it is closed.
-    let file = File::options().write(true).create(true).truncate(false).open(directory.join(NAME));
-    let _ = file.and_then(|file| file.write_all_at(&bytes, 0).and_then(|()| file.set_len(bytes.len() as u64)));
+    let [note, next] = NAMES.map(|name| directory.join(name));
+    let _ = fs::remove_file(&next);
+    if File::create_new(&next).and_then(|mut file| file.write_all(&bytes)).is_ok() {
+        // ext4 would flush a file that is renamed over another.
+        let _ = fs::remove_file(&note);
+        let _ = fs::rename(next, note);
+    }
 }
 
-/// Returns the stamp in the note, unless the note is missing or damaged.
-pub(crate) fn read(directory: &Path) -> Result<Option<Bytes>, StorageError> {
-    let bytes = files::read_if_exists(&directory.join(NAME))?.unwrap_or_default();
-    Ok(codec::decode::<Data>(&bytes).ok().map(|stamp| stamp.0))
+/// Returns the stamps in the note and in its successor. Each is `None` if its file is missing or damaged.
+pub(crate) fn read(directory: &Path) -> [Result<Option<Bytes>, StorageError>; 2] {
+    NAMES.map(|name| {
+        let bytes = files::read_if_exists(&directory.join(name))?.unwrap_or_default();
+        Ok(codec::decode::<Data>(&bytes).ok().map(|stamp| stamp.0))
+    })
 }

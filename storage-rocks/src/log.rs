@@ -312,8 +312,8 @@ impl LogStore for RocksLog {
             let decode = |bytes: &[u8]| decode_value::<Data>(self.store, "the history of the stores", bytes);
             preflight::get(&self.database.db, key, decode).map(|found| found.map(|data| data.0))
         };
-        let stamps = [read(STAMP_KEY), last_seen::read(self.database.db.path())];
-        let stamps = stamps.into_iter().filter_map(Result::transpose).collect::<Result<_, _>>();
+        let stamps = [read(STAMP_KEY)].into_iter().chain(last_seen::read(self.database.db.path()));
+        let stamps = stamps.filter_map(Result::transpose).collect::<Result<_, _>>();
         let (runs, stamps) = (read(RUNS_KEY).map_err(StoreError::fatal)?, stamps.map_err(StoreError::fatal)?);
         Ok(Some(StoredHistory { runs, stamps }))
     }
