@@ -102,7 +102,7 @@ const LEASE: [FaultOdds; 9] = [
 ];
 
 const MEMBERS: [FaultOdds; 14] = [
-    (FaultKind::Crash, 1000, 10),
+    (FaultKind::Crash, 1000, 14),
     (FaultKind::CrashAll, 600, 3),
     (FaultKind::TornWrite, 300, 2),
     (FaultKind::Pause, 400, 3),
