@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use consensus_api::{Limits, NodeId};
+use engine_quepaxa::QuePaxa;
 use kv_machine::{Reply, SessionTag};
 use simulator::WorldConfig;
 use simulator::world::Survivors;
@@ -16,6 +17,7 @@ scenarios! {
         a_retry_after_a_leader_change_or_a_snapshot_gets_the_first_reply,
         every_leader_rejects_requests_of_an_expired_session,
         sessions_do_not_expire_without_a_leader,
+        a_pause_of_the_only_node_expires_no_session,
         a_restart_keeps_data_and_replies_consistent,
         reordered_and_duplicated_requests_are_executed_once,
         a_late_copy_of_an_acknowledged_request_is_not_executed,
@@ -113,6 +115,34 @@ fn sessions_do_not_expire_without_a_leader<P: MessageNames>() {
     assert_eq!(sim.append_in_session(leader, numbered(1), "x"), done);
     assert!(matches!(sim.append_in_session(leader, numbered(2), "y"), Reply::Written { .. }));
     assert_eq!(sim.value(leader, "k").as_deref(), Some("xy"));
+}
+
+fn a_pause_of_the_only_node_expires_no_session<P: MessageNames>() {
+    let mut sim = Sim::<P>::running_under_one(1, 1);
+    let ttl = SHORT * 10;
+    sim.open_session(ONE, ttl);
+    sim.world.pause(ONE);
+    sim.run_for(ttl * 6);
+    sim.world.resume(ONE);
+    sim.run_for(ttl / 2);
+    assert!(matches!(sim.keep_alive(ONE), Reply::KeptAlive { .. }));
+}
+
+/// Node 3 misses the readings of the leader's clock, so its hedged renewal has an old timestamp. The world checks that
+/// the session does not end early.
+#[test]
+fn a_hedged_renewal_with_an_old_timestamp_lasts_its_time_to_live() {
+    let ttl = SHORT * 16;
+    for silence in (1..=8).map(|quarters| SHORT * quarters / 4) {
+        let mut sim = Sim::<QuePaxa>::running_under_one(3, 1);
+        sim.open_session(ONE, ttl);
+        sim.disconnect(ONE, THREE);
+        sim.run_for(silence);
+        assert!(matches!(sim.keep_alive(THREE), Reply::KeptAlive { .. }));
+        sim.world.restore_links();
+        sim.run_for(ttl + SHORT * 2);
+        assert_eq!(sim.keep_alive(THREE), Reply::SessionExpired, "after {silence:?}");
+    }
 }
 
 /// A crash loses some of the applied batches. Lost requests are executed again, and the others are answered from the
