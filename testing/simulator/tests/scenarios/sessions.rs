@@ -138,6 +138,8 @@ fn a_hedged_renewal_with_an_old_timestamp_lasts_its_time_to_live() {
         sim.open_session(ONE, ttl);
         sim.disconnect(ONE, THREE);
         sim.run_for(silence);
+        // Node 2 would pass the renewal on, and the leader would give it a new timestamp.
+        sim.disconnect(ONE, TWO);
         assert!(matches!(sim.keep_alive(THREE), Reply::KeptAlive { .. }));
         sim.world.restore_links();
         sim.run_for(ttl + SHORT * 2);
