@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use consensus_api::SeededRandom;
 
+/// More watches than three nodes have connections for, so they must share connections.
+const IDLE_WATCHES: u32 = 3200;
+
 /// The puts per second that a cluster with a [`Bottleneck`] can serve.
 pub(super) const CAPACITY_PER_S: u64 = 15;
 
@@ -94,7 +97,7 @@ impl Plan {
             nodes: if one_in(5) { 5 } else { 3 },
             has_balancer: one_in(3),
             users: if one_in(4) { users } else { 0 },
-            idle_watches: if one_in(16) { 1200 } else { 0 },
+            idle_watches: if one_in(16) { IDLE_WATCHES } else { 0 },
             is_quiet: fault == Fault::Isolate && one_in(3),
         }
     }
