@@ -26,6 +26,9 @@ scenarios! {
     multi_paxos("Only Multi-Paxos elects a candidate that lacks committed entries.") {
         a_node_that_is_far_behind_is_elected_if_no_other_reaches_a_quorum,
     }
+    multi_paxos("A log of Raft has no holes, so no leader fills one.") {
+        a_no_op_that_has_filled_a_hole_wins_against_the_value_of_a_lower_ballot,
+    }
 }
 
 /// A connected majority must have a leader after this many election timeouts.
@@ -34,6 +37,8 @@ const TIMEOUTS_TO_SETTLE: u32 = 10;
 const TIMEOUTS_TO_WATCH: u32 = 40;
 /// The number of seeds for scenarios with random timeouts.
 const SEEDS: u64 = 8;
+/// Enough for an election, a fetch of values and a commit.
+const ROUND_TRIPS_MAX: u32 = 5;
 
 /// Node 1 of five first receives the same vote twice, and in its second campaign a vote for the first one.
 fn duplicate_votes_and_votes_of_an_earlier_epoch_are_not_counted<P: MessageNames>() {
@@ -288,4 +293,39 @@ fn a_node_that_is_far_behind_is_elected_if_no_other_reaches_a_quorum() {
         assert!(sim.leads(THREE), "seed {seed}");
         sim.commits_write(THREE);
     }
+}
+
+/// Only node 1 has x. Node 3 gets a no-op chosen in that slot, and crashes before node 2 knows it. Node 2 then sees both.
+fn a_no_op_that_has_filled_a_hole_wins_against_the_value_of_a_lower_ballot() {
+    let mut sim = Sim::<MultiPaxos>::new(3);
+    sim.campaign(ONE);
+    sim.stabilize();
+    sim.append(ONE, "k", "x");
+    sim.write(ONE);
+    sim.drop_all_packets();
+    sim.append(ONE, "k", "y");
+    sim.write(ONE);
+    sim.deliver(ONE, TWO);
+    sim.write(TWO);
+    sim.crash(ONE);
+    sim.drop_all_packets();
+    sim.campaign(THREE);
+    let commit = sim.commit(THREE);
+    for _ in 0..ROUND_TRIPS_MAX {
+        if sim.commit(THREE) > commit {
+            break;
+        }
+        for (from, to) in [(THREE, TWO), (TWO, THREE)] {
+            sim.write(from);
+            sim.deliver(from, to);
+        }
+    }
+    assert!(sim.commit(THREE) > commit && sim.commit(TWO) <= commit);
+    sim.crash(THREE);
+    sim.drop_all_packets();
+    sim.restart(ONE);
+    sim.campaign(TWO);
+    sim.exchange(&[ONE, TWO]);
+    sim.commits_write(TWO);
+    assert_eq!(sim.value(TWO, "k").as_deref(), Some("y"));
 }
