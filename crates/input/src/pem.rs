@@ -24,7 +24,7 @@ pub enum PemError {
     )]
     Missing(&'static str),
     /// The section with this number, counted from 1, is incomplete or is not base64.
-    #[error("its PEM section {0} is cut off or damaged")]
+    #[error("its PEM section {0} is truncated or damaged")]
     Damaged(usize),
     /// A section has this label, whose format is not supported.
     #[error("it has a section {0}, which is not supported")]
