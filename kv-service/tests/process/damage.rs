@@ -53,8 +53,7 @@ async fn start(engine: &'static str, count: u64) -> Cluster {
     }
     cluster.assert_same_tables().await;
     for id in cluster.running() {
-        let index = wait_for("a snapshot", async || cluster.http_client(&[id]).snapshot().await.ok()).await;
-        wait_for("a trim", async || (gauge(&cluster, id, "quorate_trimmed_index") >= index).then_some(())).await;
+        cluster.trim_log(id).await;
     }
     cluster
 }

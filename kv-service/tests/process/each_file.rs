@@ -12,7 +12,6 @@ use crate::cli::{program, run};
 use crate::damage::{Damage, file_of};
 use crate::harness::{Cluster, wait_for};
 use crate::observe::{file_names, file_versions};
-use crate::quota::gauge;
 
 /// A third of the keys is only in the tables, a third is in the log's SST file or archive, and a third in its write-ahead log.
 const KEYS: u64 = 18;
@@ -23,17 +22,12 @@ fn value(key: u64) -> String {
     (0..[500, 40_000][key as usize % 2]).map(|_| char::from(b'a' + random.below(26) as u8)).collect()
 }
 
-async fn trim_log(cluster: &Cluster) {
-    let index = wait_for("a snapshot", async || cluster.http_client(&[1]).snapshot().await.ok()).await;
-    wait_for("a trim", async || (gauge(cluster, 1, "quorate_trimmed_index") >= index).then_some(())).await;
-}
-
 /// Starts a node that has every kind of file, including the pointer to repaired tables.
 async fn start(engine: &'static str) -> Cluster {
     let mut cluster = Cluster::start_with(engine, 1, &["--log-tail-entries=0"]).await;
     for key in 0..KEYS {
         if key == KEYS / 3 {
-            trim_log(&cluster).await;
+            cluster.trim_log(1).await;
         } else if key == 2 * KEYS / 3 {
             cluster.kill(1);
             Damage::Missing.apply(&file_of(&cluster, 1, "tables", "MANIFEST"));
@@ -140,7 +134,7 @@ async fn a_damaged_file_of_options_that_a_snapshot_shares_is_harmless() {
     for key in 0..KEYS {
         cluster.http_client(&[1]).put_until_ok(&key.to_string(), &value(key)).await;
     }
-    trim_log(&cluster).await;
+    cluster.trim_log(1).await;
     files(&cluster)["snapshots/OPTIONS-"].iter().for_each(|file| Damage::FlippedBit.apply(file));
     run(&mut cluster.kv_at(&[1], &["verify"]));
     cluster.kill(1);

@@ -9,9 +9,8 @@ use consensus_api::SeededRandom;
 use crate::backup::start_restored;
 use crate::cli::{Ended, program, run};
 use crate::damage::{Damage, file_of, length_and_padding};
-use crate::harness::{Cluster, QUICK_ELECTIONS, wait_for};
+use crate::harness::{Cluster, QUICK_ELECTIONS};
 use crate::observe::data_files;
-use crate::quota::gauge;
 use crate::snapshot_test::flip_bit;
 
 const KEYS: u64 = 60;
@@ -26,9 +25,7 @@ async fn stopped_cluster(engine: &'static str, count: u64, value_bytes: usize) -
         if key == "late" {
             cluster.assert_same_tables().await;
             for id in cluster.running() {
-                let index = wait_for("a snapshot", async || cluster.http_client(&[id]).snapshot().await.ok()).await;
-                wait_for("a trim", async || (gauge(&cluster, id, "quorate_trimmed_index") >= index).then_some(()))
-                    .await;
+                cluster.trim_log(id).await;
             }
         }
         let value: String = (0..value_bytes).map(|_| char::from(b'a' + random.below(26) as u8)).collect();
@@ -169,8 +166,7 @@ async fn the_replaced_entries_of_an_old_leader_are_not_applied(engine: &'static 
     others.iter().for_each(|id| cluster.run(*id));
     let (new, client) = (others[0], cluster.http_client(&others[..1]));
     client.put_until_ok("acknowledged", "v").await;
-    let index = wait_for("a snapshot", async || client.snapshot().await.ok()).await;
-    wait_for("a trim", async || (gauge(&cluster, new, "quorate_trimmed_index") >= index).then_some(())).await;
+    cluster.trim_log(new).await;
     cluster.kill_all();
     ["tables", "snapshots"].iter().for_each(|name| fs::remove_dir_all(cluster.data_dir(new).join(name)).unwrap());
     let report = salvage(&cluster, &[old, new]).ok();

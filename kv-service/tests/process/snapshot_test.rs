@@ -8,14 +8,29 @@ use std::time::Duration;
 use consensus_api::SeededRandom;
 use power_loss::UnsyncedData;
 
-use crate::harness::POLL;
+use crate::harness::{Cluster, POLL, wait_for};
 use crate::observe::{Mark, log_field};
 use crate::power_cluster::PowerCluster;
+use crate::quota::gauge;
 use crate::writers::{Journal, Writers, check};
 
 const ELECTION_TIMEOUT_MS: u64 = 300;
 const VALUES: u64 = 48;
 const VALUE_BYTES: usize = 64 << 10;
+
+impl Cluster {
+    /// Makes a node with `--log-tail-entries 0` trim all that it has applied. One snapshot may not suffice, because the log is
+    /// kept for a peer that was catching up at its last report.
+    pub async fn trim_log(&self, id: u64) {
+        let client = self.http_client(&[id]);
+        let index = wait_for("a snapshot", async || client.snapshot().await.ok()).await;
+        wait_for("a trim", async || {
+            client.snapshot().await.ok()?;
+            (gauge(self, id, "quorate_trimmed_index") >= index).then_some(())
+        })
+        .await;
+    }
+}
 
 /// Three nodes that take half a second to send a snapshot of at least 3 MiB, and log every step.
 pub struct SnapshotTest {

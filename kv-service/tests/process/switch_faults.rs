@@ -107,7 +107,7 @@ async fn a_node_that_was_away_for_several_eras_catches_up_and_votes(engine: &'st
             cluster.http_client(&others).put_until_ok("k", &era.to_string()).await;
             cluster.assert_same_tables().await;
             for id in others.iter().filter(|_| trims) {
-                cluster.http_client(&[*id]).snapshot().await.unwrap();
+                cluster.trim_log(*id).await;
             }
         }
         // There is no quorum without the node that returns.
