@@ -1,8 +1,7 @@
 //! Expires sessions and leases. Every node advances its timers, since any node may lead, and the leader proposes the entries.
 
-use std::convert::Infallible;
-
 use consensus_api::{MonoTime, Role};
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use kv_machine::{EXPIRY_POLL_INTERVAL, Expiry};
 use runtime::time::{since_boot, sleep};
 
@@ -10,41 +9,37 @@ use crate::backend::Backend;
 
 /// Never returns.
 pub(crate) async fn run(backend: &Backend) {
+    let (mut pending, mut proposals) = (Vec::new(), FuturesUnordered::new());
     loop {
-        // One entry ends only a bounded number of owners, so the next poll follows a success at once.
-        let has_expired = match poll(backend, true).await {
-            Some(expiry) => tokio::select! {
-                biased;
-                has_expired = propose(backend, expiry) => has_expired,
-                never = keep_polling(backend) => match never {},
-            },
-            None => false,
-        };
-        if !has_expired {
-            sleep(EXPIRY_POLL_INTERVAL).await;
+        if let Some(expiry) = poll(backend, &pending).await {
+            pending.push(expiry.clone());
+            proposals.push(propose(backend, expiry));
+        }
+        // Only a bounded number of owners is pending, so the next poll follows an outcome at once.
+        tokio::select! {
+            biased;
+            Some(ended) = proposals.next() => pending.retain(|expiry| *expiry != ended),
+            () = sleep(EXPIRY_POLL_INTERVAL) => {}
         }
     }
 }
 
-/// Proposes the entry, which bypasses admission as renewals do. Returns whether this node has applied it.
-async fn propose(backend: &Backend, expiry: Expiry) -> bool {
-    let applied = backend.propose_with_early_reply(expiry.encode(), backend.settings.request_timeout).await;
-    applied.inspect_err(|error| tracing::debug!(%error, "cannot expire sessions and leases; retrying")).is_ok()
-}
-
-async fn keep_polling(backend: &Backend) -> Infallible {
-    loop {
+/// Proposes the entry, which bypasses admission as renewals do. Returns the entry once it is applied or may be proposed again.
+async fn propose(backend: &Backend, expiry: Expiry) -> Expiry {
+    if let Err(error) = backend.propose_with_early_reply(expiry.encode(), backend.settings.request_timeout).await {
+        tracing::debug!(%error, "cannot expire sessions and leases; retrying");
         sleep(EXPIRY_POLL_INTERVAL).await;
-        poll(backend, false).await;
     }
+    expiry
 }
 
-async fn poll(backend: &Backend, may_propose: bool) -> Option<Expiry> {
+async fn poll(backend: &Backend, pending: &[Expiry]) -> Option<Expiry> {
     if !backend.kv.may_need_poll() {
         return None;
     }
-    let (kv, is_leader) = (backend.kv.clone(), backend.log.status().engine.role == Role::Leader);
+    let (kv, pending) =
+        (backend.kv.clone(), (backend.log.status().engine.role == Role::Leader).then(|| pending.to_vec()));
     // The engine runs on this thread, and must not wait for the state machine.
-    let poll = move || kv.poll_expiry(|| MonoTime::default() + since_boot(), may_propose && is_leader);
+    let poll = move || kv.poll_expiry(|| MonoTime::default() + since_boot(), pending.as_deref());
     runtime::task::spawn_blocking(poll).await.ok()?
 }

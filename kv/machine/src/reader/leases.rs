@@ -25,15 +25,16 @@ impl KvReader {
         leases.into_iter().map(|(_, id)| id).collect()
     }
 
-    /// Advances this node's timers of the sessions and leases. If the node `may_propose`, returns the entry that is due.
+    /// Advances this node's timers of the sessions and leases. A leader passes its `pending` entries, whose outcome it does not
+    /// know yet, and gets the next entry if one is due.
     ///
     /// Every node must call this once per [`EXPIRY_POLL_INTERVAL`](crate::EXPIRY_POLL_INTERVAL), since any node may become the
     /// leader. `clock` reads a monotonic clock.
-    pub fn poll_expiry(&self, clock: impl FnOnce() -> MonoTime, may_propose: bool) -> Option<Expiry> {
+    pub fn poll_expiry(&self, clock: impl FnOnce() -> MonoTime, pending: Option<&[Expiry]>) -> Option<Expiry> {
         let mut sessions = self.sessions.lock();
         // Under the lock, no renewal is applied after the reading.
         sessions.advance_timers(clock());
-        may_propose.then(|| sessions.due_expiry()).flatten()
+        sessions.due_expiry(pending?)
     }
 
     /// Returns false only if [`KvReader::poll_expiry`] has nothing to do. Never waits.

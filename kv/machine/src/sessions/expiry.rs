@@ -10,6 +10,7 @@
 //! Entries of version 0.2 have no `Expiry`. In such a log, a session ends at the first entry after its deadline, and a lease
 //! at a [`LeaseCommand::Expire`](kv_api::mvcc::LeaseCommand::Expire). The first later batch or `Expiry` ends that rule.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use consensus_api::session::{AgeBound, RenewalTimers, deadline};
@@ -35,7 +36,7 @@ const TICKS_COUNTED_MAX: u32 = 2;
 const TICK_INTERVAL_MIN_MS: u64 = SESSION_TTL_MS_MIN / TICKS_PER_TTL;
 /// Limits what an outage takes from a long time to live to 4 s.
 const TICK_INTERVAL_MAX_MS: u64 = 2_000;
-/// The maximum number of owners in one entry, which then has about 70 KB.
+/// The maximum number of owners in all pending entries, which then have about 70 KB.
 const OWNERS_MAX: usize = 4096;
 
 /// A log entry that ends sessions and leases, and records the ages of the others.
@@ -97,8 +98,9 @@ impl Sessions {
         timers.renewals.advance(counted, self.age_bound.unwrap_or_default());
     }
 
-    /// Returns the entry that the leader should propose, if any.
-    pub(crate) fn due_expiry(&self) -> Option<Expiry> {
+    /// Returns the entry that the leader should propose beside the `pending` entries, if any. So no owner waits for the commit
+    /// of another owner's expiry.
+    pub(crate) fn due_expiry(&self, pending: &[Expiry]) -> Option<Expiry> {
         let since = self.deadlines.renewed_since().into_iter().chain(self.leases.renewed_since()).min()?;
         let (timers, now) = (&self.timers, self.timers.now());
         let bound = timers.renewals.bound(since, timers.applied);
@@ -108,9 +110,11 @@ impl Sessions {
             let renewal = self.renewal_of(*owner).filter(|(renewed_at, _)| *renewed_at < bound.renewed_before);
             renewal.is_some_and(|(renewed_at, ttl_ms)| timers.renewals.has_elapsed(renewed_at, ttl_ms))
         };
-        let owners: Vec<SessionId> = overdue.filter(has_elapsed).take(OWNERS_MAX).map(Owner::to_stored).collect();
+        let proposed: BTreeSet<SessionId> = pending.iter().flat_map(|expiry| &expiry.owners).copied().collect();
+        let elapsed = overdue.filter(has_elapsed).map(Owner::to_stored).filter(|owner| !proposed.contains(owner));
+        let owners: Vec<SessionId> = elapsed.take(OWNERS_MAX.saturating_sub(proposed.len())).collect();
         let recorded = self.age_bound.unwrap_or_default().renewed_before.max(since);
-        let is_due = !owners.is_empty() || bound.is_due_after(recorded);
+        let is_due = !owners.is_empty() || pending.is_empty() && bound.is_due_after(recorded);
         is_due.then_some(Expiry { owners, bound })
     }
 

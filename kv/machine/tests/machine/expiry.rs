@@ -38,8 +38,12 @@ impl Leader {
     }
 
     fn poll(&mut self) -> Option<Expiry> {
+        self.poll_beside(&[])
+    }
+
+    fn poll_beside(&mut self, pending: &[Expiry]) -> Option<Expiry> {
         self.now_ms += POLL_MS;
-        self.kv.reader().poll_expiry(|| MonoTime::from_micros(1000 * self.now_ms), true)
+        self.kv.reader().poll_expiry(|| MonoTime::from_micros(1000 * self.now_ms), Some(pending))
     }
 
     fn apply(&mut self, expiry: &Expiry) {
@@ -92,6 +96,16 @@ fn an_expiry_is_due_within_two_polls() {
     assert!((TTL_MS..=TTL_MS + 2 * POLL_MS).contains(&leader.now_ms), "{}", leader.now_ms);
     leader.apply(&expiry);
     assert_eq!(leader.owners(), 0);
+}
+
+#[test]
+fn an_owner_does_not_wait_for_the_pending_expiry_of_another() {
+    let mut leader = Leader::new();
+    let all = leader.next_expiry();
+    let [first, second] = [0, 1].map(|at| Expiry { owners: vec![all.owners[at]], ..all.clone() });
+    let next = leader.poll_beside(std::slice::from_ref(&first));
+    assert_eq!(next.map(|expiry| expiry.owners).as_ref(), Some(&second.owners));
+    assert_eq!(leader.poll_beside(&[first, second]), None);
 }
 
 #[test]

@@ -22,6 +22,7 @@ use crate::world::connectivity::Connectivity;
 use crate::world::counted_tables::CountedTables;
 use crate::world::cpu::Busy;
 use crate::world::event_queue::Task;
+use crate::world::expiry_task::PendingExpiry;
 use crate::world::fault_injector::ArmedCrash;
 use crate::world::snapshots::{SnapshotState, TrimRequest};
 
@@ -91,8 +92,7 @@ pub(crate) struct Process {
     pub(crate) tick_interval: Option<Duration>,
     /// When the timers of the sessions and leases advance next.
     pub(crate) polls_at: MonoTime,
-    /// The expiry that waits for its response, and when the node gives up on it.
-    pub(crate) expiry: Option<(RequestId, MonoTime)>,
+    pub(crate) expiries: Vec<PendingExpiry>,
     pub(crate) messages_received: u64,
     pub(crate) generation: u64,
     pub(crate) snapshots: SnapshotState,
@@ -265,7 +265,7 @@ impl SimulatedNode {
             jobs: VecDeque::new(),
             tick_interval: None,
             polls_at: MonoTime::default(),
-            expiry: None,
+            expiries: Vec::new(),
             messages_received: 0,
             generation: 0,
             snapshots: SnapshotState::new(&world.snapshots, &self.snapshots, applied),
