@@ -34,12 +34,13 @@ async fn propose(backend: &Backend, expiry: Expiry) -> Expiry {
 }
 
 async fn poll(backend: &Backend, pending: &[Expiry]) -> Option<Expiry> {
-    if !backend.kv.may_need_poll() {
+    let clock = || MonoTime::default() + since_boot();
+    // Waking another thread for every poll would slow down a lone client.
+    if backend.kv.try_poll_expiry(clock) {
         return None;
     }
-    let (kv, pending) =
-        (backend.kv.clone(), (backend.log.status().engine.role == Role::Leader).then(|| pending.to_vec()));
+    let is_leader = backend.log.status().engine.role == Role::Leader;
     // The engine runs on this thread, and must not wait for the state machine.
-    let poll = move || kv.poll_expiry(|| MonoTime::default() + since_boot(), pending.as_deref());
-    runtime::task::spawn_blocking(poll).await.ok()?
+    let (kv, pending) = (backend.kv.clone(), is_leader.then(|| pending.to_vec()));
+    runtime::task::spawn_blocking(move || kv.poll_expiry(clock, pending.as_deref())).await.ok()?
 }

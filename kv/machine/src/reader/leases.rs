@@ -37,9 +37,13 @@ impl KvReader {
         sessions.due_expiry(pending?)
     }
 
-    /// Returns false only if [`KvReader::poll_expiry`] has nothing to do. Never waits.
-    pub fn may_need_poll(&self) -> bool {
-        self.sessions.try_lock().is_none_or(|sessions| sessions.needs_poll())
+    /// Does the work of [`KvReader::poll_expiry`] if it is short, and needs neither a wait nor an entry. Returns whether it has.
+    pub fn try_poll_expiry(&self, clock: impl FnOnce() -> MonoTime) -> bool {
+        let Some(mut sessions) = self.sessions.try_lock() else { return false };
+        if sessions.needs_poll() {
+            sessions.advance_timers(clock());
+        }
+        !sessions.may_have_due_expiry()
     }
 
     fn read_leases<R>(&self, read: impl FnOnce(&Leases, LogTime) -> R) -> R {

@@ -101,21 +101,35 @@ impl Sessions {
     /// Returns the entry that the leader should propose beside the `pending` entries, if any. So no owner waits for the commit
     /// of another owner's expiry.
     pub(crate) fn due_expiry(&self, pending: &[Expiry]) -> Option<Expiry> {
-        let since = self.deadlines.renewed_since().into_iter().chain(self.leases.renewed_since()).min()?;
-        let (timers, now) = (&self.timers, self.timers.now());
-        let bound = timers.renewals.bound(since, timers.applied);
-        let sessions = self.deadlines.all_before(now).map(|id| Owner::Session(*id));
-        let overdue = sessions.chain(self.leases.all_due(now).map(Owner::Lease));
+        let (timers, (bound, is_bound_due)) = (&self.timers, self.age_bound_to_propose()?);
         let has_elapsed = |owner: &Owner| {
             let renewal = self.renewal_of(*owner).filter(|(renewed_at, _)| *renewed_at < bound.renewed_before);
             renewal.is_some_and(|(renewed_at, ttl_ms)| timers.renewals.has_elapsed(renewed_at, ttl_ms))
         };
         let proposed: BTreeSet<SessionId> = pending.iter().flat_map(|expiry| &expiry.owners).copied().collect();
-        let elapsed = overdue.filter(has_elapsed).map(Owner::to_stored).filter(|owner| !proposed.contains(owner));
+        let elapsed =
+            self.overdue().filter(has_elapsed).map(Owner::to_stored).filter(|owner| !proposed.contains(owner));
         let owners: Vec<SessionId> = elapsed.take(OWNERS_MAX.saturating_sub(proposed.len())).collect();
-        let recorded = self.age_bound.unwrap_or_default().renewed_before.max(since);
-        let is_due = !owners.is_empty() || pending.is_empty() && bound.is_due_after(recorded);
+        let is_due = !owners.is_empty() || pending.is_empty() && is_bound_due;
         is_due.then_some(Expiry { owners, bound })
+    }
+
+    /// Returns false only if no expiry is due. The time that it takes does not depend on the number of owners.
+    pub(crate) fn may_have_due_expiry(&self) -> bool {
+        self.overdue().next().is_some() || self.age_bound_to_propose().is_some_and(|(_, is_due)| is_due)
+    }
+
+    /// Returns the owners whose deadline has passed in log time.
+    fn overdue(&self) -> impl Iterator<Item = Owner> {
+        let now = self.timers.now();
+        self.deadlines.all_before(now).map(|id| Owner::Session(*id)).chain(self.leases.all_due(now).map(Owner::Lease))
+    }
+
+    /// Returns the ages that this node has measured, and whether they need an entry of their own. Without owners, returns `None`.
+    fn age_bound_to_propose(&self) -> Option<(AgeBound, bool)> {
+        let since = self.deadlines.renewed_since().into_iter().chain(self.leases.renewed_since()).min()?;
+        let bound = self.timers.renewals.bound(since, self.timers.applied);
+        Some((bound, bound.is_due_after(self.age_bound.unwrap_or_default().renewed_before.max(since))))
     }
 
     /// Returns whether an [`Expiry`] with this bound and the log time `now` ends an owner that it names.

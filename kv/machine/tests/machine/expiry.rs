@@ -43,7 +43,11 @@ impl Leader {
 
     fn poll_beside(&mut self, pending: &[Expiry]) -> Option<Expiry> {
         self.now_ms += POLL_MS;
-        self.kv.reader().poll_expiry(|| MonoTime::from_micros(1000 * self.now_ms), Some(pending))
+        let clock = || MonoTime::from_micros(1000 * self.now_ms);
+        let is_done = self.kv.reader().try_poll_expiry(clock);
+        let expiry = self.kv.reader().poll_expiry(clock, Some(pending));
+        assert!(!is_done || expiry.is_none(), "the short poll has missed {expiry:?}");
+        expiry
     }
 
     fn apply(&mut self, expiry: &Expiry) {
