@@ -89,7 +89,7 @@ async fn serve_peer(context: &SharedContext, connection: Connection) {
     match link.map_err(|_| LinkError::TimedOut).flatten() {
         Ok(link) => {
             let _meter = context.counters.meter(&connection);
-            read_lanes(context, &link).await;
+            context.while_trusted(&connection, read_lanes(context, &link)).await;
             context.peers.write().remove_incoming(context, &link);
             // The peer may reject this node while this connection is the only one between them, so the rejection is
             // recorded here too.

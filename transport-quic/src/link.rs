@@ -16,6 +16,8 @@ pub(crate) const CLOSE_DONE: VarInt = VarInt::from_u32(0);
 pub(crate) const CLOSE_REJECTED: VarInt = VarInt::from_u32(1);
 /// A frame was invalid; the reason is an encoded [`FrameError`].
 pub(crate) const CLOSE_BAD_FRAME: VarInt = VarInt::from_u32(2);
+/// The authority of the other side's certificate is no longer trusted.
+pub(crate) const CLOSE_UNTRUSTED: VarInt = VarInt::from_u32(3);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Link {

@@ -23,8 +23,12 @@ pub(crate) fn server_name(node: NodeId) -> String {
 
 /// Returns the certificate that the other side of the connection has presented.
 pub(crate) fn certificate_of(connection: &Connection) -> Option<CertificateDer<'static>> {
-    let chain = connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
-    chain.into_iter().next()
+    chain_of(connection).into_iter().next()
+}
+
+/// Returns that certificate and its intermediate certificates, or nothing.
+pub(crate) fn chain_of(connection: &Connection) -> Vec<CertificateDer<'static>> {
+    connection.peer_identity().and_then(|chain| chain.downcast().ok()).map(|chain| *chain).unwrap_or_default()
 }
 
 /// Presents the node's certificate only to dialers that ask for this node.

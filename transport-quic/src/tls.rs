@@ -160,6 +160,14 @@ impl NodeTls {
         }
     }
 
+    /// Returns whether a trusted authority has signed `chain`, even if the chain has expired. A connection must end once this
+    /// is false for the certificates that opened it.
+    pub fn trusts(&self, chain: &[CertificateDer<'_>]) -> bool {
+        let Some((own, intermediates)) = chain.split_first() else { return false };
+        let time = UnixTime::since_unix_epoch(Duration::from_secs(last_second_unix_s(chain)));
+        self.verifier().is_ok_and(|verifier| verifier.verify_client_cert(own, intermediates, time).is_ok())
+    }
+
     pub(crate) fn client_config(&self) -> Result<QuicClientConfig, TransportError> {
         self.client_config_for(PEER_ALPN)
     }
@@ -236,12 +244,16 @@ fn names_of(der: &CertificateDer<'_>) -> Result<(Option<CertificateName>, Vec<St
 /// being replaced, the other authority is trusted too, but does not extend the chain. If no authority verifies the
 /// chain, the authority that expires first counts.
 fn verified_until_unix_s(chain: &[CertificateDer<'static>], authorities: &[CertificateDer<'static>]) -> u64 {
-    let chain_unix_s = chain.iter().map(|der| expires_unix_s(der)).min().unwrap_or(0);
+    let chain_unix_s = last_second_unix_s(chain);
     // Verify at the chain's last second, so that the result does not depend on the clock.
     let time = UnixTime::since_unix_epoch(Duration::from_secs(chain_unix_s));
     let signers = authorities.iter().filter(|authority| verifies(authority, chain, time));
     let first_unix_s = authorities.iter().map(|der| expires_unix_s(der)).min().unwrap_or(0);
     signers.map(|der| expires_unix_s(der)).max().unwrap_or(first_unix_s).min(chain_unix_s)
+}
+
+fn last_second_unix_s(chain: &[CertificateDer<'_>]) -> u64 {
+    chain.iter().map(|der| expires_unix_s(der)).min().unwrap_or(0)
 }
 
 /// Returns whether `authority` alone verifies `chain`. Names cannot tell, because a cluster's authorities share a name.

@@ -102,7 +102,7 @@ impl QuicTransport {
         let local = endpoint.local_addr().map_err(bind_error)?;
         let listen = if config.listen.ends_with(":0") { local.to_string() } else { config.listen };
         let address = config.advertise.unwrap_or(listen);
-        let tls = RwLock::new(Arc::new(tls.advertising(&address)?));
+        let tls = watch::Sender::new(Arc::new(tls.advertising(&address)?));
         let (incarnation, members_version) = (random_incarnation()?, 0);
         #[rustfmt::skip]
         let hello = Hello {
@@ -129,8 +129,8 @@ impl QuicTransport {
         Ok(QuicTransport { context, acceptor, local })
     }
 
-    /// Uses these certificates for new connections in both directions. Existing connections continue. Call
-    /// [`NodeTls::replacing`] first.
+    /// Uses these certificates for new connections in both directions. An existing connection continues if its
+    /// authority is still trusted. Call [`NodeTls::replacing`] first.
     ///
     /// # Errors
     /// Fails if the key does not belong to the certificate, or the certificate is for another host. The earlier
@@ -140,9 +140,9 @@ impl QuicTransport {
         let Hello { node, address, .. } = context.hello();
         let tls = tls.clone().advertising(&address)?;
         let (server, client) = endpoint::configs(node, &tls, &context.limits, &context.timing)?;
-        *context.tls.write() = Arc::new(tls);
         context.endpoint.set_server_config(Some(server));
         *context.client.write() = client;
+        context.tls.send_replace(Arc::new(tls));
         Ok(())
     }
 

@@ -3,7 +3,7 @@
 use power_loss::{Disk, UnsyncedData, library_beside};
 use std::fs;
 use std::path::PathBuf;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use kv_client::{Client, ClientTls, HttpClient, HttpError, TlsFiles, WriteOptions};
 use kv_relay::{Change, LinkPattern};
@@ -88,6 +88,8 @@ async fn the_authority_is_replaced_without_a_restart(engine: &'static str) {
     let early_https = https(&cluster, 1, "certs/admin");
     cert(&cluster, "client admin --ca certs/ca --dir old").ok();
     cert(&cluster, "ca --dir new-ca").ok();
+    let thief = builder.clone().tls(TlsFiles::in_dir(path(&cluster, "old"))).request_timeout(Duration::from_secs(1));
+    let thief = thief.connect().await.unwrap();
 
     let [old, new] = ["certs/ca/ca.pem", "new-ca/ca.pem"].map(|name| fs::read_to_string(path(&cluster, name)).unwrap());
     for (reloads, trusted) in (1..).zip([Some(old + &new), None, Some(new.clone())]) {
@@ -101,6 +103,9 @@ async fn the_authority_is_replaced_without_a_restart(engine: &'static str) {
             wait_for_lines(&cluster, id, "certificates reloaded", reloads).await;
         }
     }
+
+    early_native.put("k", "old").await.unwrap();
+    assert!(thief.get("k").await.is_err(), "a connection has outlived its authority");
 
     change_links(&cluster, LinkPattern::ALL, &Change::cut(true));
     assert_rejected(https(&cluster, 1, "old"), &["the node's certificate is of another CA"]).await;

@@ -13,9 +13,11 @@ mod reload;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};
 
+use futures_util::future::BoxFuture;
 use kv_api::wire;
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::pki_types::CertificateDer;
 use transport_quic::{NodeTls, QuicTransport, TransportError};
 
 /// A handle to the node's certificates. Clones share the certificates, and see each reload.
@@ -62,6 +64,20 @@ impl Certificates {
 
     pub(crate) fn current(&self) -> Arc<Loaded> {
         self.versions.borrow().clone()
+    }
+
+    /// Returns a future that completes once a reload has ended the trust in a chain, which `verified_by` has accepted.
+    pub(crate) fn distrust(
+        &self,
+        chain: &[CertificateDer<'static>],
+        verified_by: Arc<Loaded>,
+    ) -> BoxFuture<'static, ()> {
+        let (mut versions, chain) = (self.versions.subscribe(), chain.to_vec());
+        Box::pin(async move {
+            let is_distrusted = |now: &Arc<Loaded>| !Arc::ptr_eq(now, &verified_by) && !now.node.trusts(&chain);
+            // Without a sender, the node has stopped.
+            let _ = versions.wait_for(is_distrusted).await;
+        })
     }
 
     /// Returns the addresses of the other members, or nothing while the node has no transport.

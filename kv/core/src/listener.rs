@@ -14,7 +14,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use runtime::net::{Incoming, TcpListener};
 use runtime::task::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -24,7 +24,7 @@ use crate::certificates::Certificates;
 use crate::memory::MemoryBudget;
 use connections::Connections;
 use threads::PortThreads;
-use tls::{Alpn, TlsPolicy};
+use tls::{Alpn, Opened, TlsPolicy};
 
 pub use anonymous::ANONYMOUS_REQUESTS_MAX;
 pub use anonymous_memory::AnonymousMemory;
@@ -304,6 +304,10 @@ async fn serve_connection(
         accepted = runtime::time::timeout(SILENCE_MAX, tls.accept(stream)) => accepted.ok().flatten(),
         _ = stopped.changed() => None,
     };
-    let Some((stream, caller, alpn)) = accepted else { return };
-    handler(Accepted { stream, caller, alpn, counted, stopped }).await;
+    let Some(Opened { stream, caller, alpn, distrust }) = accepted else { return };
+    tokio::select! {
+        biased;
+        Some(()) = OptionFuture::from(distrust) => tracing::debug!("connection closed: its authority is no longer trusted"),
+        () = handler(Accepted { stream, caller, alpn, counted, stopped }) => {}
+    }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use consensus_api::{ClusterId, NodeId, StoreId};
 use parking_lot::RwLock;
-use quinn::{ClientConfig, Endpoint};
+use quinn::{ClientConfig, Connection, Endpoint};
 use tokio::sync::watch;
 
 use super::table::PeerTable;
@@ -16,7 +16,8 @@ use crate::frame::Scope;
 use crate::handshake_rejection::HandshakeRejection;
 use crate::hello::Hello;
 use crate::inbox::Inbox;
-use crate::link::Link;
+use crate::link::{CLOSE_UNTRUSTED, Link};
+use crate::peer_tls::chain_of;
 use crate::rejections::Rejections;
 use crate::tls::NodeTls;
 
@@ -41,7 +42,7 @@ pub(crate) struct Context {
     /// The TLS configuration for outgoing connections.
     pub(crate) client: RwLock<ClientConfig>,
     /// The current certificates, which decide who is a peer.
-    pub(crate) tls: RwLock<Arc<NodeTls>>,
+    pub(crate) tls: watch::Sender<Arc<NodeTls>>,
     pub(crate) limits: TransportLimits,
     pub(crate) timing: LinkTiming,
     pub(crate) peers: RwLock<PeerTable>,
@@ -57,7 +58,23 @@ pub(crate) type SharedContext = Arc<Context>;
 
 impl Context {
     pub(crate) fn tls(&self) -> Arc<NodeTls> {
-        self.tls.read().clone()
+        self.tls.borrow().clone()
+    }
+
+    /// Runs `serving`, which ends with the connection. Closes the connection once its authority is no longer trusted.
+    pub(crate) async fn while_trusted(&self, connection: &Connection, serving: impl Future<Output = ()>) {
+        let closing = async {
+            let chain = chain_of(connection);
+            // The sender lives as long as this context.
+            let _ = self.tls.subscribe().wait_for(|tls| !tls.trusts(&chain)).await;
+            connection.close(CLOSE_UNTRUSTED, b"the certificate's authority is no longer trusted");
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            () = serving => {}
+            () = closing => {}
+        }
     }
 
     pub(crate) fn hello(&self) -> Hello {

@@ -210,9 +210,10 @@ impl Dialer {
         let _meter = self.context.counters.meter(&link.connection);
         let incarnation = link.hello.incarnation;
         let peer_restarted = self.incarnation_seen.wait_for(|incarnation_seen| *incarnation_seen != incarnation);
+        let writing = lanes::write_all(&self.context, &link.connection, &self.lanes);
         let is_restarted = tokio::select! {
             Ok(_) = peer_restarted => true,
-            () = lanes::write_all(&self.context, &link.connection, &self.lanes) => false,
+            () = self.context.while_trusted(&link.connection, writing) => false,
         };
         self.lanes.close();
         self.context.peers.write().remove_outgoing(link);

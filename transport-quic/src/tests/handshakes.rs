@@ -13,7 +13,7 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConnection, RootCertStore, ServerConnection};
 use rustls_pki_types::ServerName;
 
-use super::{TIMEOUT, TestCluster, within};
+use super::{TIMEOUT, TestCluster, reach, within};
 use crate::endpoint::{configs, endpoint_config};
 use crate::{LinkTiming, TransportConfig, TransportLimits};
 
@@ -102,4 +102,19 @@ fn retry_packets_do_not_repeat_a_connection_id() {
         let rest = &retry[6 + usize::from(retry[5])..];
         assert!(ids.insert(rest[1..=usize::from(rest[0])].to_vec()), "an id repeats after {count} packets");
     }
+}
+
+#[tokio::test]
+async fn connections_end_when_their_authority_is_no_longer_trusted() {
+    let cluster = TestCluster::new(2);
+    let (one, two) = (cluster.start(1).await, cluster.start(2).await);
+    reach(&one, NodeId(2), &two).await;
+    reach(&two, NodeId(1), &one).await;
+    one.set_tls(&TestCluster::new(1).tls(1)).unwrap();
+    within(async {
+        while one.peers()[&NodeId(2)].sending || two.peers()[&NodeId(1)].sending {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
 }

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use kv_api::protocol::{ErrorCode, HTTPS_REQUIRED, NATIVE_PORT};
 
 use runtime::time::timeout;
@@ -50,10 +51,19 @@ impl std::fmt::Debug for TlsPolicy {
     }
 }
 
+/// A connection that may be served.
+pub(super) struct Opened {
+    pub(super) stream: Box<dyn Stream>,
+    pub(super) caller: Caller,
+    pub(super) alpn: Vec<u8>,
+    /// A future that completes once the client's certificate is no longer trusted, if the client has a certificate.
+    pub(super) distrust: Option<BoxFuture<'static, ()>>,
+}
+
 impl TlsPolicy {
     /// Waits for the first byte, and performs the TLS handshake if that byte starts one. Returns `None` if the
     /// connection is closed or rejected. The caller sets a timeout.
-    pub(super) async fn accept(&self, mut stream: Metered) -> Option<(Box<dyn Stream>, Caller, Vec<u8>)> {
+    pub(super) async fn accept(&self, mut stream: Metered) -> Option<Opened> {
         let address = stream.socket.peer_addr().ok()?.ip().to_canonical();
         let mut first = [0];
         stream.socket.peek(&mut first).await.ok().filter(|read| *read == 1)?;
@@ -65,11 +75,8 @@ impl TlsPolicy {
                 return None;
             }
             _ => {
-                return Some((
-                    Box::new(stream),
-                    Caller { address, certificate: None, is_encrypted: false },
-                    Vec::new(),
-                ));
+                let caller = Caller { address, certificate: None, is_encrypted: false };
+                return Some(Opened { stream: Box::new(stream), caller, alpn: Vec::new(), distrust: None });
             }
         };
         let loaded = certificates.current();
@@ -81,10 +88,13 @@ impl TlsPolicy {
         // Box the handshake future, so that it does not enlarge the future of a plain connection.
         match Box::pin(acceptor.accept(stream).into_fallible()).await {
             Ok(stream) => {
-                let verified = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+                let chain = stream.get_ref().1.peer_certificates();
+                let distrust = chain.map(|chain| certificates.distrust(chain, loaded.clone()));
+                let verified = chain.and_then(<[_]>::first);
                 let certificate = verified.and_then(|der| loaded.node.holder_of(der, &certificates.member_addresses()));
                 let alpn = stream.get_ref().1.alpn_protocol().unwrap_or_default().to_vec();
-                Some((Box::new(stream), Caller { address, certificate, is_encrypted: true }, alpn))
+                let caller = Caller { address, certificate, is_encrypted: true };
+                Some(Opened { stream: Box::new(stream), caller, alpn, distrust })
             }
             Err((error, mut stream)) => {
                 tracing::debug!(%address, ?error, "TLS handshake failed");
