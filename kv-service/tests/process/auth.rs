@@ -176,12 +176,22 @@ async fn a_member_that_was_down_serves_nobody_whose_access_has_ended(engine: &'s
     });
 }
 
+async fn a_removed_node_serves_no_user(engine: &'static str) {
+    let cluster = Cluster::start(engine, 3).await;
+    cluster.output_of("put a/k v");
+    let root = cluster.enable_auth().await;
+    let stale_read = || cluster.get_as(3, &root, "/v1/kv/a/k?consistency=stale").status;
+    assert_eq!(stale_read(), 200);
+    cluster.kv_as(&root, "members remove 3").ok();
+    wait_for("the removed node refuses", async || (stale_read() == 503).then_some(())).await;
+}
+
 fn has_items(page: &serde_json::Value) -> bool {
     page["items"][0].is_object()
 }
 
 tests!(
-    each_engine: [a_member_that_was_down_serves_nobody_whose_access_has_ended, users_survive_a_join_a_switch_a_restart_and_a_restore],
+    each_engine: [a_member_that_was_down_serves_nobody_whose_access_has_ended, a_removed_node_serves_no_user, users_survive_a_join_a_switch_a_restart_and_a_restore],
     quepaxa: [roles_hold_on_open_connections_of_the_client_protocol],
 );
 

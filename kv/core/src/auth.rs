@@ -107,6 +107,7 @@ impl Auth {
         let state = self.users();
         let may_be_behind = !has_caught_up && self.is_in_use(&state);
         let enforcement = match may_be_behind {
+            _ if self.is_in_use(&state) && !self.is_member() => Enforcement::UsersOutdated,
             true if state.version < self.backend.peers.users_version() => Enforcement::UsersOutdated,
             true if self.started_without_users => Enforcement::UsersUnknown,
             true => Enforcement::Roles,

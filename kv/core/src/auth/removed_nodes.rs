@@ -1,4 +1,4 @@
-//! Withdraws the admin role from the certificate of a voter that was removed.
+//! Ends the trust in a node that was removed: its certificate is no admin, and its copy of the users grants nothing.
 //!
 //! The certificate of a node that has never voted keeps the role, because a new node needs it to join the cluster.
 //! An id that has voted cannot join with a blank store, so its certificate does not need the role any more.
@@ -8,6 +8,11 @@ use consensus_api::NodeId;
 use super::{Auth, Principal};
 
 impl Auth {
+    /// Returns whether this node is a member. No change of the users waits for any other node, or reaches it.
+    pub(super) fn is_member(&self) -> bool {
+        self.backend.kv.may_be_member(self.backend.settings.identity.node)
+    }
+
     /// Returns the node whose certificate authenticates the principal, if that node is a removed voter.
     pub(super) fn removed_node(&self, principal: &Principal) -> Option<NodeId> {
         let node = principal.node()?;

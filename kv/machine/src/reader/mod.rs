@@ -14,7 +14,7 @@ mod txn;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use consensus_api::AppliedMembership;
+use consensus_api::{AppliedMembership, NodeId};
 use kv_api::{Item, KeyRange, ScanPage, SessionId, SessionPage, SessionTag};
 use parking_lot::Mutex;
 
@@ -172,6 +172,11 @@ impl KvReader {
     /// Returns the members as of the last applied entry, or `None` before the cluster is bootstrapped.
     pub fn membership(&self) -> Option<AppliedMembership> {
         self.store.summary(|summary| summary.membership.as_deref().cloned())
+    }
+
+    /// Returns false only if a membership was applied, and lacks this node.
+    pub fn may_be_member(&self, node: NodeId) -> bool {
+        self.store.summary(|summary| summary.membership.as_ref().is_none_or(|members| members.latest.contains(node)))
     }
 
     /// Returns whether the session holds the reply to this request, which a duplicate of the request would get.
