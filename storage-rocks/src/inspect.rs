@@ -34,6 +34,8 @@ const DAMAGES_MAX: usize = 100;
 pub struct Inspection {
     /// The store's identity, or `None` if it is unreadable or the node stopped before writing it.
     pub ident: Option<StoreIdent>,
+    /// The [recorded](crate::RocksStore::record_users_version) version of the users, or zero.
+    pub users_version: u32,
     /// The engine's encoded hard state, if any was written.
     pub hard_state: Option<Bytes>,
     /// The last trimmed entry.
@@ -155,12 +157,14 @@ pub(crate) fn inspect_opened_log(
     let mark = inspection.record_error(preflight::last_mark(&log.db));
     inspection.last_batch = mark.number;
     inspection.commit = mark.commit;
-    let ident = preflight::get(&log.db, IDENT_KEY, |bytes| identity::from_stored(path, bytes));
+    let ident = preflight::get(&log.db, IDENT_KEY, |bytes| identity::with_users(path, bytes));
     if let Err(error @ StorageError::OtherFormat { .. }) = ident {
         // The directory is intact for another build, so the remedy for damage would discard good data.
         return Err(error);
     }
-    inspection.ident = inspection.record_error(ident);
+    if let Some((ident, users_version)) = inspection.record_error(ident) {
+        (inspection.ident, inspection.users_version) = (Some(ident), users_version);
+    }
     if let Some(ident) = &inspection.ident
         && let Some(entries) = log.db.cf_handle(ENTRIES)
     {

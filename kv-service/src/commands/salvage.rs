@@ -26,6 +26,8 @@ use crate::store::disk::{self, RocksStore, StoreOptions, TemporaryPath};
 use crate::store::keep_files_private;
 use sources::{Replayed, Source, apply_logs};
 
+const LOST_USERS: &str = "changes of the users are lost, so the backup may grant access that was taken away";
+
 #[derive(Args, Clone, Debug)]
 pub(crate) struct SalvageArgs {
     /// The data directories of stopped nodes of one cluster. They are not changed
@@ -34,9 +36,12 @@ pub(crate) struct SalvageArgs {
     /// The backup to write. Its directory needs free space for twice the data
     #[arg(long, value_name = "FILE")]
     output: PathBuf,
+    /// Write the backup even if changes of the users are lost. It may then grant access that was taken away
+    #[arg(long)]
+    allow_lost_users: bool,
 }
 
-pub(crate) fn run(SalvageArgs { dirs, output: file }: &SalvageArgs) -> Result<(), ServiceError> {
+pub(crate) fn run(SalvageArgs { dirs, output: file, allow_lost_users }: &SalvageArgs) -> Result<(), ServiceError> {
     refuse_existing(file)?;
     let sources = Source::open_all(dirs.iter().map(PathBuf::as_path))?;
     refuse_output_within(dirs, file)?;
@@ -46,7 +51,7 @@ pub(crate) fn run(SalvageArgs { dirs, output: file }: &SalvageArgs) -> Result<()
     let _temporary = TemporaryPath::register(&work);
     let backup = work.join("backup");
     let report = File::create(&backup).map_err(cannot("write")).and_then(|mut out| {
-        let report = write_backup(&sources, &work.join("store"), &mut out)?;
+        let report = write_backup(&sources, &work.join("store"), *allow_lost_users, &mut out)?;
         out.sync_all().map_err(cannot("write"))?;
         put_in_place(&backup, file).map(|()| report)
     });
@@ -72,7 +77,12 @@ fn refuse_output_within(dirs: &[PathBuf], file: &Path) -> Result<(), ServiceErro
 }
 
 /// Builds a store in `dir`, and exports it. Returns the lines of the report.
-fn write_backup(sources: &[Source<'_>], dir: &Path, out: &mut File) -> Result<Vec<String>, ServiceError> {
+fn write_backup(
+    sources: &[Source<'_>],
+    dir: &Path,
+    allows_lost_users: bool,
+    out: &mut File,
+) -> Result<Vec<String>, ServiceError> {
     let memory_bytes = disk::MEMORY_BYTES_DEFAULT;
     let options = StoreOptions { sync: true, tables: &schema::TABLES, applied: read_applied, memory_bytes };
     let owner = StoreOwner::new(NodeId(1), EngineName::new("salvage"));
@@ -88,11 +98,18 @@ fn write_backup(sources: &[Source<'_>], dir: &Path, out: &mut File) -> Result<Ve
         machine.assume_lost_sessions();
     }
     let replayed = apply_logs(sources, salvaged.position, &mut machine)?;
+    let has_lost_users = sources.iter().any(|source| source.found.users_version > machine.reader().auth().version);
+    if has_lost_users && !allows_lost_users {
+        return Err(ServiceError::Failed(format!(
+            "{LOST_USERS}; add the directory of another node, or pass --allow-lost-users and keep clients away from the restored \
+             cluster until you have set up its users"
+        )));
+    }
     machine.flush().map_err(KvError::from)?;
     let snapshot = store.snapshots().take().map_err(ServiceError::storage)?;
     store.snapshots().export(snapshot.id, out).map_err(ServiceError::storage)?;
     let kept = format!("kept {} keys at revision {}", count_keys(&*store.tables())?, machine.revision());
-    Ok([kept].into_iter().chain(losses(sources, &salvaged, &replayed)).collect())
+    Ok([kept].into_iter().chain(losses(sources, &salvaged, &replayed, has_lost_users)).collect())
 }
 
 /// Salvages the keys of the first directory that has tables and a log. Its tables reach at least the start of its log.
@@ -108,7 +125,7 @@ fn without_metadata(sources: &[Source<'_>], target: &RocksStore) -> Result<Salva
     Ok(kv_machine::salvage_without_metadata(tables, base, &members, &*target.tables())?)
 }
 
-fn losses(sources: &[Source<'_>], salvaged: &Salvaged, replayed: &Replayed) -> Vec<String> {
+fn losses(sources: &[Source<'_>], salvaged: &Salvaged, replayed: &Replayed, has_lost_users: bool) -> Vec<String> {
     let (Replayed { last, lost, ends_at_damage, contested }, index) = (replayed, salvaged.position.index);
     let revisions = salvaged.lost_revisions.iter().map(|lost| {
         let (first, last) = (lost.start(), lost.end());
@@ -129,10 +146,9 @@ fn losses(sources: &[Source<'_>], salvaged: &Salvaged, replayed: &Replayed) -> V
     }
     if salvaged.lacks_metadata {
         lines.push(format!("lost: the applied index, so the entries after {index} may have been applied twice"));
-        lines.push(
-            "lost: possibly the users, with their writes in the log; check 'kv-service auth status' after the restore"
-                .into(),
-        );
+    }
+    if has_lost_users {
+        lines.push(format!("{LOST_USERS}; set up the users again after the restore"));
     }
     let entries = last.0 - index.0;
     if !salvaged.is_complete() && entries > 0 {

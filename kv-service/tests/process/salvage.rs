@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::process::Command;
 use std::time::Duration;
 
 use consensus_api::SeededRandom;
@@ -112,6 +113,30 @@ async fn a_snapshot_replaces_missing_files_of_the_tables() {
         assert!(report.contains("kept 61 keys"), "{part}: {report}");
         assert_eq!(missing_keys(&cluster, "raft", &keys).await, [""; 0], "{part}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_without_the_latest_users_needs_consent() {
+    let mut cluster = Cluster::start_with("raft", 1, &["--log-tail-entries=0"]).await;
+    cluster.output_of("put k v");
+    cluster.trim_log(1).await;
+    cluster.signal(1, "TERM");
+    cluster.wait_for_exit(1).await;
+    let (data, kept) = (cluster.data_dir(1), cluster.directory.path().to_owned());
+    run(Command::new("cp").arg("-r").arg(data.join("tables")).arg(&kept)).ok();
+    cluster.start_all().await;
+    let root = cluster.enable_auth().await;
+    cluster.kv_as(&root, "auth disable").ok();
+    cluster.trim_log(1).await;
+    cluster.kill(1);
+    ["tables", "snapshots"].iter().for_each(|name| fs::remove_dir_all(data.join(name)).unwrap());
+    fs::rename(kept.join("tables"), data.join("tables")).unwrap();
+
+    salvage(&cluster, &[1]).fails(1, &["changes of the users are lost", "--allow-lost-users"]);
+    let mut command = program(&kept);
+    let report =
+        run(command.args(["salvage", "--allow-lost-users", "--output"]).args([kept.join("salvaged"), data])).ok();
+    assert!(report.contains("kept 1 keys") && report.contains("changes of the users are lost"), "{report}");
 }
 
 async fn damage_to_applied_entries_costs_no_later_entry(engine: &'static str) {
