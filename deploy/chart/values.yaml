@@ -81,7 +81,9 @@ recover:
   pod: ""
   # Without this value, the Job only shows what the volume contains.
   confirm: false
+  # A log with holes needs one of these two: drop the entries from the first hole on, or apply them.
   stopAtHole: false
+  skipHoles: false
 
 # Objects for the Prometheus Operator.
 prometheus:

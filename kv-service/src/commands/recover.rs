@@ -34,6 +34,9 @@ pub(crate) struct RecoverArgs {
     /// A Raft log has no holes
     #[arg(long)]
     stop_at_hole: bool,
+    /// Apply the entries beyond the holes too, which may give a state that the old cluster never had
+    #[arg(long, conflicts_with = "stop_at_hole")]
+    skip_holes: bool,
 }
 
 pub(crate) fn run(arguments: &RecoverArgs) -> Result<(), ServiceError> {
@@ -50,6 +53,13 @@ pub(crate) fn run(arguments: &RecoverArgs) -> Result<(), ServiceError> {
         return Ok(output::line(
             "nothing was changed; if the other members are lost for good, add --confirm on one node",
         )?);
+    }
+    if tail.holes() > 0 && !arguments.stop_at_hole && !arguments.skip_holes {
+        return Err(ServiceError::Failed(format!(
+            "the log is complete only through entry {}; recover a node without holes, or add --stop-at-hole to drop the later \
+             entries, which may be acknowledged writes, or --skip-holes to apply them, which may give a state that never existed",
+            tail.complete_through
+        )));
     }
     check_user(dir)?;
     keep_files_private();

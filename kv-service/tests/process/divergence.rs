@@ -49,7 +49,8 @@ async fn a_diverged_directory_never_serves_again(engine: &'static str) {
     let advice = String::from_utf8_lossy(&inspection.stderr);
     assert!(advice.contains("join under a new id") && !advice.contains("start the node"), "{advice}");
     let mut recover = program(cluster.directory.path());
-    let refusal = recover.arg("recover").arg(cluster.data_dir(victim)).arg("--confirm").output().unwrap();
+    let refusal =
+        recover.arg("recover").arg(cluster.data_dir(victim)).args(crate::recover::WHOLE_LOG).output().unwrap();
     assert!(!refusal.status.success() && String::from_utf8_lossy(&refusal.stderr).contains("is marked as diverged"));
     assert_eq!(cluster.http_client(&[leader]).get("k").await.unwrap().as_deref(), Some(VALUE));
 }

@@ -127,7 +127,7 @@ async fn recover_keeps_an_option_that_must_agree_and_a_restore_can_change_it(eng
     let backup = cluster.directory.path().join("backup");
     run(cluster.kv(&["snapshot", "save"]).arg(&backup)).ok();
     cluster.kill_all();
-    run(program(cluster.directory.path()).args(["recover", "--confirm"]).arg(cluster.data_dir(1))).ok();
+    run(program(cluster.directory.path()).arg("recover").args(crate::recover::WHOLE_LOG).arg(cluster.data_dir(1))).ok();
     assert_eq!(cluster.inspect(1)["identity"]["engine_options"][0], "reconfiguration-window=64");
     cluster.node(1).joins = Some(Vec::new());
     cluster.run_all();

@@ -71,7 +71,7 @@ async fn a_copy_of_a_running_node_can_be_recovered_as_a_new_cluster(engine: &'st
     copy_directory(&cluster.data_dir(1), &copy).await;
     cluster.node(1).data_dir = copy.clone();
     assert_refuses_to_run(&mut cluster, 1, "recover a new cluster").await;
-    run(program(cluster.directory.path()).arg("recover").arg(copy).arg("--confirm")).ok();
+    run(program(cluster.directory.path()).arg("recover").arg(copy).args(crate::recover::WHOLE_LOG)).ok();
     cluster.start_all().await;
     assert_eq!(cluster.http_client(&[1]).get("k").await.unwrap().unwrap(), "v");
 }

@@ -14,6 +14,9 @@ use crate::cli::{program, run};
 use crate::harness::{Cluster, QUICK_ELECTIONS};
 use crate::power_cluster::PowerCluster;
 
+/// After a kill, the stored commit index lags, so a log of Multi-Paxos or QuePaxa may have holes.
+pub const WHOLE_LOG: [&str; 2] = ["--confirm", "--skip-holes"];
+
 fn recover(cluster: &Cluster, id: u64) -> Command {
     let mut command = program(cluster.directory.path());
     command.arg("recover").arg(cluster.data_dir(id));
@@ -51,7 +54,7 @@ async fn a_follower_keeps_every_write_and_the_old_majority_stops_when_it_returns
     assert_eq!(cluster.inspect(2), before);
     // After a crash an operator cannot know whether the command had finished.
     for _ in 0..2 {
-        run(recover(&cluster, 2).arg("--confirm")).ok();
+        run(recover(&cluster, 2).args(WHOLE_LOG)).ok();
     }
     run(&mut cluster.command(2, &cluster.data_dir(2))).fails(1, &["--peer", "leave it out"]);
     run_without_peers(&mut cluster, 2);
@@ -78,7 +81,7 @@ async fn old_members_start_again_after_a_recovery_by_mistake(engine: &'static st
     let mut cluster = Cluster::start_with(engine, 3, &QUICK_ELECTIONS).await;
     cluster.http_client(&[1]).put_until_ok("k", "v").await;
     cluster.kill_all();
-    run(recover(&cluster, 2).arg("--confirm")).ok();
+    run(recover(&cluster, 2).args(WHOLE_LOG)).ok();
     run_without_peers(&mut cluster, 2);
     cluster.leader_of(&[2]).await;
     for id in [1, 3] {
@@ -103,7 +106,7 @@ async fn a_recovered_cluster_has_the_first_engine_majority_quorums_and_no_priori
     cluster.switch_to_era(1, &[1]).await;
     cluster.wait_for_era(1).await;
     cluster.kill(1);
-    run(recover(&cluster, 1).arg("--confirm")).ok();
+    run(recover(&cluster, 1).args(WHOLE_LOG)).ok();
     cluster.node(1).environment.pop();
     cluster.start_all().await;
 
@@ -127,6 +130,9 @@ async fn stop_at_hole_drops_an_entry_that_another_leader_may_have_replaced(engin
 
     let (holes, expected) = if engine == "paxos" { (1, "x") } else { (0, "xxx") };
     assert_eq!(cluster.inspect(1)["holes"]["possibly_replaced"], holes);
+    if holes > 0 {
+        run(recover(&cluster, 1).arg("--confirm")).fails(1, &["--stop-at-hole", "--skip-holes"]);
+    }
     let shown = run(recover(&cluster, 1).args(["--confirm", "--stop-at-hole"])).ok();
     assert!(shown.contains(&format!(" {holes} hole")), "{shown}");
     cluster.start_all().await;
@@ -139,7 +145,7 @@ async fn a_recovery_applies_only_the_first_copy_of_a_hedged_command(engine: &'st
     let last = LogIndex(cluster.wait_until_up(1).await.last_index);
     cluster.kill(1);
     repeat_under_two_ballots(&cluster, last, |payload| payload);
-    run(recover(&cluster, 1).arg("--confirm")).ok();
+    run(recover(&cluster, 1).args(WHOLE_LOG)).ok();
     cluster.start_all().await;
     assert_eq!(value(&cluster, 1, "k").await.as_deref(), Some("x"));
 }
@@ -185,7 +191,7 @@ async fn cut_power(step: u64) {
         cluster.http_client(&[1]).append("k", "x".into()).await.unwrap();
         cluster.lose_power_everywhere(|_| UnsyncedData::Lost);
         let mut command = recover(&cluster, 1);
-        command.arg("--confirm").envs(cluster.nodes[&1].environment.clone());
+        command.args(WHOLE_LOG).envs(cluster.nodes[&1].environment.clone());
         cluster.disks[&1].kill_at_sync(round * step).unwrap();
         let ended = run(&mut command);
         cluster.lose_power(1, UnsyncedData::Lost);

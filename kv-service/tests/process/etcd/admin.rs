@@ -343,7 +343,7 @@ async fn the_term_rises_through_restores_of_an_old_backup_and_through_a_recovery
     check(&lost).await;
     lost.kill(1);
 
-    run(program(lost.directory.path()).arg("recover").arg(lost.data_dir(1)).arg("--confirm")).ok();
+    run(program(lost.directory.path()).arg("recover").arg(lost.data_dir(1)).args(crate::recover::WHOLE_LOG)).ok();
     lost.start_all().await;
     check(&lost).await;
     for _ in 0..2 {
