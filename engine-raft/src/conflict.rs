@@ -58,8 +58,10 @@ impl Progress {
             }
             Phase::Optimistic | Phase::Replicate | Phase::Snapshot { .. } => true,
         };
-        // The peer still has everything that it has acknowledged, so such a reply is late.
-        if !is_response || conflict.prev <= self.match_index {
+        // The peer still has everything that it has acknowledged. So the reply is outdated, unless the rejected append
+        // has only overtaken its predecessor, and is still awaited.
+        let is_awaited = self.phase == Phase::Replicate && self.in_flight.first() == Some(conflict.prev.next());
+        if !is_response || conflict.prev < self.match_index || conflict.prev == self.match_index && !is_awaited {
             return;
         }
         let next = match conflict.x_term {

@@ -121,6 +121,21 @@ fn a_late_response_to_an_earlier_probe_is_ignored() {
 }
 
 #[test]
+fn an_append_that_has_overtaken_its_predecessor_is_sent_again_at_once() {
+    let mut node = leader();
+    node.propose(1);
+    node.sent();
+    node.propose(2);
+    node.receive(2, matched(1, 1, 2));
+    node.sent();
+    let conflict = Conflict { prev: LogIndex(2), x_term: None, x_index: LogIndex::ZERO, x_len: LogIndex(1) };
+    let outcome = AppendOutcome::Conflict(conflict);
+    node.receive(2, Message::AppendReply(AppendReply { ballot: ballot(1, 1), outcome }));
+    let sent = node.sent_to(2);
+    assert!(matches!(&sent[..], [Message::Append(it)] if it.prev.index.0 == 2 && !it.entries.is_empty()), "{sent:?}");
+}
+
+#[test]
 fn a_repeated_append_neither_appends_again_nor_truncates_the_log() {
     let mut node = RaftNode::blank(1);
     let first = append(1, 2, log_start(), vec![entry(1, 1, 2)], 0);
