@@ -230,14 +230,15 @@ mod tests {
         let stalled = Instant::now().checked_sub(10 * SECOND).unwrap();
         let pacer = open_loop(stalled, Measured::Count(10_000), 100.0);
         let mut delays = Vec::new();
-        for _ in 0..1000 {
+        for number in 0..1000 {
             let free = Instant::now();
             let start = pacer.next(free).await.unwrap();
+            assert_eq!(start.intended, stalled + Duration::from_millis(10 * number));
             delays.push(free.saturating_duration_since(start.intended));
             assert!(start.lag < SECOND, "the wait for the worker is not the generator's own");
         }
         assert!(delays[0] >= 10 * SECOND && delays[500] >= 5 * SECOND, "{:?}", delays[500]);
-        assert!(delays.windows(2).all(|pair| pair[1] <= pair[0]), "it catches up");
+        assert!(delays[999] < delays[0], "it catches up");
     }
 
     #[tokio::test]
