@@ -177,13 +177,21 @@ async fn a_member_that_was_down_serves_nobody_whose_access_has_ended(engine: &'s
 }
 
 async fn a_removed_node_serves_no_user(engine: &'static str) {
-    let cluster = Cluster::start(engine, 3).await;
+    let mut cluster = Cluster::start(engine, 3).await;
     cluster.output_of("put a/k v");
     let root = cluster.enable_auth().await;
-    let stale_read = || cluster.get_as(3, &root, "/v1/kv/a/k?consistency=stale").status;
-    assert_eq!(stale_read(), 200);
+    let stale_read = |cluster: &Cluster| cluster.get_as(3, &root, "/v1/kv/a/k?consistency=stale").status;
+    assert_eq!(stale_read(&cluster), 200);
+    cluster.kv_as(&root, "members demote 3").ok();
     cluster.kv_as(&root, "members remove 3").ok();
-    wait_for("the removed node refuses", async || (stale_read() == 503).then_some(())).await;
+    wait_for("the removed node refuses", async || (stale_read(&cluster) == 503).then_some(())).await;
+
+    cluster.logged(3, "snapshot taken").await;
+    cluster.kill(3);
+    let mark = cluster.mark(3);
+    cluster.run(3);
+    cluster.line(&[mark], "serving").await;
+    assert_eq!(stale_read(&cluster), 503);
 }
 
 fn has_items(page: &serde_json::Value) -> bool {

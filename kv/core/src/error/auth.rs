@@ -51,7 +51,7 @@ pub enum AuthError {
     #[error("permission denied: the session belongs to another user; ask an admin to end it")]
     ForeignSession,
     /// This node has not received the current users, or is not a member.
-    #[error("this node does not know the users yet, or is not a member; retry, or ask another node")]
+    #[error("this node does not know the current users, because it lags or is not a member; ask another node")]
     UsersUnknown,
     /// The locally stored users deny the request with the inner error, and no quorum confirms that they are current.
     #[error(

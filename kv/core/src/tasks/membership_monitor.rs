@@ -1,4 +1,4 @@
-//! Promotes a learner that has joined, and warns if the node was removed.
+//! Promotes a learner that has joined, and notices when the node is removed.
 //!
 //! A node that is started with `--join` and without `--learner` requests its promotion as long as it is a learner that
 //! has never voted, even after a restart. A node that has voted before was demoted or removed on purpose, so it does
@@ -7,9 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::{
-    AppliedMembership, EngineStatus, MemberChange, Membership, ReplicaStatus, ReplicatedLog, RequestError,
-};
+use consensus_api::{AppliedMembership, EngineStatus, MemberChange, Membership, ReplicaStatus, RequestError};
 use kv_api::protocol::Consistency;
 use runtime::time::Instant;
 
@@ -30,17 +28,22 @@ pub(crate) async fn run(backend: &Backend, wants_vote: bool) {
             become_voter(backend).await;
         }
     };
-    tokio::join!(promoted, warn_if_removed(&*backend.log, backend.settings.identity));
+    tokio::join!(promoted, watch_for_removal(backend));
 }
 
-/// Logs a warning once if the node is removed. Never returns.
-async fn warn_if_removed(log: &dyn ReplicatedLog, identity: Identity) {
+/// Logs a warning once if the node is removed, and makes the removal durable if the cluster has users. Never returns.
+async fn watch_for_removal(backend: &Backend) {
+    let (log, identity, mut is_durable) = (&backend.log, backend.settings.identity, false);
     let mut detector = RemovalDetector::new(identity, Instant::now());
     loop {
         let status = log.status().engine;
         if detector.detects_removal(&status, Instant::now()) {
             tracing::warn!(node = identity.node.0, version = status.membership.version, "{NOT_A_MEMBER}");
         }
+        // No later entry stores that the removal is committed, so after a restart the node would serve its old users again.
+        // A snapshot flushes the tables.
+        let is_removed = detector.reported && backend.kv.auth().version > 0 && !backend.kv.may_be_member(identity.node);
+        is_durable = is_removed && (is_durable || log.snapshot().await.is_ok());
         runtime::time::sleep(POLL_INTERVAL).await;
     }
 }
