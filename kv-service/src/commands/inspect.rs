@@ -103,7 +103,7 @@ fn text(found: &Inspection) -> String {
         None => lines.push(("members", "none: the node has not applied its first membership".into())),
     }
     let named = found.membership_entries.iter().filter(|(index, _)| *index > found.applied);
-    lines.extend(named.map(|(index, members)| ("  not applied", format!("{} by entry {index}", of(members)))));
+    lines.extend(named.map(|(index, members)| ("  pending", format!("{} by entry {index}", of(members)))));
     if let Some(installed) = found.installed {
         lines.push(("installed", format!("from a snapshot at {}, ballot {}", installed.index, installed.ballot)));
     }

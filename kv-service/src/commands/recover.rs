@@ -50,9 +50,9 @@ pub(crate) fn run(arguments: &RecoverArgs) -> Result<(), ServiceError> {
     let tail = LogTail::of(&found);
     output::line(&describe(&found, &tail))?;
     if !arguments.confirm {
-        return Ok(output::line(
-            "nothing was changed; if the other members are lost for good, add --confirm on one node",
-        )?);
+        let choice = if tail.holes() > 0 { ", with --stop-at-hole or --skip-holes" } else { "" };
+        let next = format!("if the other members are lost for good, add --confirm on one node{choice}");
+        return Ok(output::line(&format!("nothing was changed; {next}"))?);
     }
     if tail.holes() > 0 && !arguments.stop_at_hole && !arguments.skip_holes {
         return Err(ServiceError::Failed(format!(

@@ -149,6 +149,9 @@ fn losses(sources: &[Source<'_>], salvaged: &Salvaged, replayed: &Replayed, has_
     }
     if has_lost_users {
         lines.push(format!("{LOST_USERS}; set up the users again after the restore"));
+    } else if !sources.iter().any(|source| source.remains.is_log_complete()) {
+        // The version of the users is stored with the log.
+        lines.push("lost: possibly changes of the users; check 'kv-service auth status' after the restore".into());
     }
     let entries = last.0 - index.0;
     if !salvaged.is_complete() && entries > 0 {
