@@ -262,7 +262,7 @@ impl Protocol for QuePaxaProtocol {
 
     fn deadline(&self) -> MonoTime {
         let of_role = match &self.leader {
-            Some(leader) => leader.commit_notice.deadline(),
+            Some(leader) => leader.deadline(self.now),
             None => self.hedge_deadline().min(self.election_deadline()),
         };
         let of_reads = self.quorum_reads.deadline(self.read_query_interval()).min(self.read_wait_deadline());
@@ -384,6 +384,7 @@ impl QuePaxaProtocol {
     /// Proposes everything that is due. A response of this node's own recorder may decide a slot and make more due.
     fn propose_all(&mut self) {
         self.update_fence_wait();
+        self.leader.iter_mut().for_each(Leader::begin_slice);
         loop {
             self.resend_lost_commands();
             self.send_commands();

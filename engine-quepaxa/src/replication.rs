@@ -14,6 +14,7 @@
 //! them.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use consensus_api::{
     Ballot, BallotRange, DuplicateFilter, Entries, Limits, LogIndex, Membership, MonoTime, NodeId, Payload, RequestId,
@@ -31,6 +32,9 @@ use crate::proposal::{Proposal, Value};
 
 /// A link is congested if a run is in flight for this many queries. A leader counts one in each heartbeat interval.
 const CONGESTED_QUERIES: u64 = 20;
+/// The number of slots that a leader fills in one step. A new leader may get thousands of commands at once. If it proposed
+/// them in one step, it could miss its heartbeats and be replaced, and so could each successor.
+const SLICE_SLOTS: usize = 256;
 
 /// The state of the process that leads the current epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -39,6 +43,8 @@ pub(crate) struct Leader {
     // The values that wait for a slot.
     queue: VecDeque<Value>,
     queue_bytes: usize,
+    // The number of slots that were filled in the latest step.
+    in_slice: usize,
     // The forwarded commands that were queued in this epoch.
     forwarded: RequestDedup,
     // The commands that the slow path has decided in this epoch. The leader does not propose them again.
@@ -133,6 +139,7 @@ impl Leader {
             since: now,
             queue: VecDeque::new(),
             queue_bytes: 0,
+            in_slice: 0,
             forwarded: RequestDedup::default(),
             decided: DuplicateFilter::default(),
             open: OpenSlots::new(config, first_slot),
@@ -143,6 +150,15 @@ impl Leader {
             commit_notice: CommitNotice::default(),
             transfer: None,
         }
+    }
+
+    pub(crate) fn begin_slice(&mut self) {
+        self.in_slice = 0;
+    }
+
+    /// Returns when the leader needs its next step. After a full slice that is at once, so the rest waits for no sync.
+    pub(crate) fn deadline(&self, now: MonoTime) -> MonoTime {
+        if self.in_slice == SLICE_SLOTS { now + Duration::from_micros(1) } else { self.commit_notice.deadline() }
     }
 
     /// Returns whether the queue takes another value that is not a command of this node.
@@ -271,7 +287,10 @@ impl QuePaxaProtocol {
         let (me, epoch, last_used) = (self.config.node, self.log.epoch(), self.log.last_index());
         let Some(leader) = &mut self.leader else { return false };
         let mut entries = Vec::new();
-        while leader.last_slot.is_none() && leader.open.has_capacity(&self.config.limits) {
+        while leader.last_slot.is_none()
+            && leader.in_slice < SLICE_SLOTS
+            && leader.open.has_capacity(&self.config.limits)
+        {
             let slot = leader.open.next();
             if slot <= last_used && !matches!(self.log.slot(slot, epoch), Slot::Empty) {
                 if !entries.is_empty() {
@@ -283,6 +302,7 @@ impl QuePaxaProtocol {
             }
             let Some(entry) = leader.next_entry(epoch, slot <= last_used, me) else { break };
             leader.open.push(Some(entry.clone()));
+            leader.in_slice += 1;
             entries.push(entry);
         }
         let Some(first) = entries.first().map(|first| first.index) else { return false };

@@ -1,6 +1,6 @@
 //! Hedged commands and reads.
 
-use consensus_api::{Entry, Input, LogIndex, OptionValue, Payload, ReadMode, ReadReady, Rejection, Role};
+use consensus_api::{Engine, Entry, Input, LogIndex, OptionValue, Payload, ReadMode, ReadReady, Rejection, Role};
 use engine_quepaxa::QuePaxaProtocol;
 use engine_quepaxa::message::Body;
 use engine_quepaxa::options::HEDGING_DELAY_US;
@@ -28,6 +28,22 @@ fn a_command_that_is_decided_twice_takes_effect_once_also_after_a_restart() {
         assert_eq!(node.disk.entries[&LogIndex(4)].payload.request_id(), Some(request(2, 1)));
     }
     assert_eq!((cluster.slots_of(request(2, 1)), cluster.payload(4)), (vec![2], &Payload::Noop));
+}
+
+#[test]
+fn a_leader_proposes_a_backlog_in_slices_that_wait_for_no_sync() {
+    let mut cluster = three_voters();
+    (1..=1000).for_each(|sequence| cluster.node(2).propose(sequence));
+    let forwards = cluster.node(2).sent_to(1).into_iter();
+    let values = forwards.flat_map(|it| if let Body::Forward(values) = it.body { values } else { Vec::new() });
+    let mut leader = cluster.into_node(1);
+    leader.receive(2, message(Body::Forward(values.collect())));
+    for proposed in [256, 512, 768] {
+        assert_eq!(leader.last(), 1 + proposed);
+        assert!(leader.engine.deadline().since(leader.now).as_millis() < 1);
+        leader.tick(0);
+    }
+    assert_eq!(leader.last(), 1 + 1000);
 }
 
 #[test]
