@@ -411,7 +411,7 @@ impl Checks {
         carried: Option<&CarriedEntries<'_>>,
     ) -> Result<(), Violation> {
         let mut found = self.skipped.first([
-            self.durable_before_send.sent(node_disk, commit, claims, &self.configurations),
+            self.durable_before_send.sent(node_disk, commit, claims, (&self.configurations, &self.passed_over)),
             self.accepted_slots.sent(node_disk.0, commit, claims),
         ]);
         if let Some(carried) = carried {

@@ -10,6 +10,7 @@ use consensus_api::{Ballot, LogIndex, LogStore, NodeId, decode_ballot};
 use engine_multipaxos::message::NewLeader;
 
 use super::configurations::Configurations;
+use super::passed_over::PassedOver;
 use super::{Families, NodeDisk, Violation, violated};
 use crate::disk::Disk;
 use crate::protocol::{CarriedEntries, ClaimedBallot, DurableClaims, EntryClaim};
@@ -46,7 +47,7 @@ impl DurableBeforeSend {
         (node, disk): NodeDisk<'_>,
         commit: LogIndex,
         claims: &DurableClaims,
-        configurations: &Configurations,
+        (configurations, passed_over): (&Configurations, &PassedOver),
     ) -> Result<(), Violation> {
         let on_disk = decode_ballot(disk.durable_hard_state().as_deref()).unwrap_or_default();
         if let Some(ballot) = claims.ballot
@@ -64,7 +65,7 @@ impl DurableBeforeSend {
                 "node {node} reports the register of {index}, which its disk does not hold"
             );
         }
-        match valid().find(|claim| !self.holds(disk, on_disk, claim)) {
+        match valid().find(|claim| !self.holds(disk, on_disk, claim, passed_over)) {
             Some(EntryClaim { index, ballot }) => {
                 violated!("durability", "node {node} acknowledges {index} {ballot}, which its disk does not hold")
             }
@@ -99,7 +100,7 @@ impl DurableBeforeSend {
     /// later term has replaced. For example, node 2 accepts entry 245 in term 1, a leader of term 2 replaces it, and
     /// both writes are durable before the first response leaves. The response was true in term 1, and a leader of term
     /// 2 that lacks 245 was elected without node 2's vote.
-    fn holds(&self, disk: &Disk, on_disk: Ballot, claim: &EntryClaim) -> bool {
+    fn holds(&self, disk: &Disk, on_disk: Ballot, claim: &EntryClaim, passed_over: &PassedOver) -> bool {
         let is_replaced = |ballot: Ballot| self.families.is_raft(ballot.era()) && on_disk.round > ballot.round;
         // When an era ends, its entries are replaced by the committed entries.
         let claimed = claimed_ballot(claim);
@@ -110,10 +111,12 @@ impl DurableBeforeSend {
             return true;
         }
         let Some(entry) = disk.durable_entry(claim.index) else {
-            // A later write of the same sync may have removed a value that a new leader has passed over.
+            // A later write of the same sync may have removed a value that a new leader has passed over. The disk holds
+            // only the fact of the sync's last new leader.
             let new_leader = NewLeader::stored_in(disk.durable_hard_state().as_deref());
-            return new_leader
-                .is_ok_and(|it| self.families.keeps_slots(claimed.era()) && it.passes_over(claim.index, claimed));
+            return new_leader.is_ok_and(|it| {
+                self.families.keeps_slots(claimed.era()) && passed_over.contains(it.ballot, (claim.index, claimed))
+            });
         };
         match claim.ballot {
             // An entry with a higher ballot has replaced the accepted one.

@@ -34,6 +34,12 @@ impl PassedOver {
         }
     }
 
+    /// Returns whether the leader of `latest`, or an earlier leader, has passed over a value in this slot and ballot.
+    pub(super) fn contains(&self, latest: Ballot, (slot, accepted): (LogIndex, Ballot)) -> bool {
+        let mut facts = self.first_own.range(..=latest).map(|(&ballot, &first)| NewLeader { ballot, first });
+        facts.any(|fact| fact.passes_over(slot, accepted))
+    }
+
     /// Checks an entry that a node applies.
     pub(super) fn committed(&mut self, entry: &Entry) -> Result<(), Violation> {
         if entry.index <= self.through {
