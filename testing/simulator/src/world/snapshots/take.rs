@@ -175,7 +175,11 @@ impl World {
             let state = AppliedState { position, log_time, membership, ..AppliedState::default() };
             self.checks.install_reported(id, next, &state);
         }
-        self.input(id, cause, input)?;
+        let boot = self.step(id, cause, input);
+        // The snapshot may complete an election, whose winner then removes the values that it passes over. That removal is
+        // checked with its write.
+        let installed_last = self.status(id).map(|status| status.last_index);
+        boot.map_or(Ok(()), |boot| self.dispatch_soon(id, boot))?;
         let new_era = self.status(id).map_or(era, |status| status.ballot.era());
         self.request_log.installed(id, (base.index, new_era), &mut self.checks.exemptions);
         // The end of an era removes its void entries.
@@ -186,8 +190,12 @@ impl World {
                 || self.checks.epoch_after(before.commit_index) != self.checks.epoch_after(after.commit_index)
         };
         let after = after.filter(|after| !self.engine.families.is_general(era) || !has_stop_sign(after));
-        let old_last = if self.engine.families.is_quepaxa(era) { self.last_valid_index(id) } else { Some(old_last) };
-        if is_known && let Some((old_last, new_last)) = old_last.zip(after.map(|status| status.last_index)) {
+        let lasts = if self.engine.families.is_quepaxa(era) {
+            self.last_valid_index(id).zip(after.map(|status| status.last_index))
+        } else {
+            after.and(Some(old_last).zip(installed_last))
+        };
+        if is_known && let Some((old_last, new_last)) = lasts {
             self.checks.log_after_install(
                 id,
                 &LogAfterInstall { base, old_ballot: old_entry.map(|entry| entry.ballot), old_last, new_last },
