@@ -6,6 +6,7 @@
 //! - **A compaction only cancels new watches that start before it.** Existing watches continue as long as the node
 //!   still has their events.
 
+mod arrivals;
 mod fragments;
 pub(crate) mod limits;
 mod stream;

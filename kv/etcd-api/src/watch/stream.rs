@@ -15,6 +15,7 @@ use runtime::time::Instant;
 use tokio::sync::{Semaphore, mpsc};
 use tonic::Status;
 
+use super::arrivals::arrivals;
 use super::fragments::fragments;
 use super::limits::{Limits, NODE_WATCHES_MAX, STREAM_WATCHES_MAX, STREAMS_MAX};
 use super::watcher::{Watcher, checked_keys};
@@ -48,6 +49,8 @@ pub(super) struct WatchStream {
     requires_leader: bool,
     watchers: HashMap<i64, Watcher>,
     next_id: i64,
+    /// Whether a request of the current [group](super::arrivals) has passed a read barrier.
+    has_passed_barrier: bool,
     /// The lowest revision that can satisfy the pending progress request.
     progress_revision: Option<u64>,
     batch: Batch,
@@ -71,6 +74,7 @@ impl WatchStream {
             requires_leader,
             watchers: HashMap::new(),
             next_id: 0,
+            has_passed_barrier: false,
             progress_revision: None,
             batch: Batch::default(),
             header: None,
@@ -103,8 +107,7 @@ impl WatchStream {
     }
 
     async fn run(&mut self, requests: Requests, sender: &mpsc::Sender<Batch>) -> Result<(), Status> {
-        // Keep serving the watches after the client has closed its side of the stream.
-        let mut requests = requests.chain(stream::pending());
+        let mut arrivals = arrivals(requests);
         let interval = self.store.service.settings().progress_interval;
         let mut timer = runtime::time::interval_at(Instant::now() + interval, interval);
         while let Ok(space) = sender.reserve().await {
@@ -112,7 +115,10 @@ impl WatchStream {
             tokio::select! {
                 biased;
                 _ = timer.tick() => self.wake_quiet_watches(),
-                Some(next) = requests.next() => request = next?.request,
+                Some(next) = arrivals.next() => {
+                    self.has_passed_barrier &= !next.begins_group;
+                    request = next.request?.request;
+                }
                 () = self.feed.wait_for_turn() => {}
                 () = self.feed.wait_for_revision(self.progress_revision) => {}
             }
@@ -165,8 +171,10 @@ impl WatchStream {
         self.store.initialize().await?;
         // Also catch up if the client comes from a node that is further ahead. A header with an older revision would
         // make the client resume too early.
-        if request.start_revision == 0 || request.start_revision > signed(self.store.revision() + 1) {
+        let needs_barrier = request.start_revision == 0 || request.start_revision > signed(self.store.revision() + 1);
+        if needs_barrier && !self.has_passed_barrier {
             self.store.read_barrier().await?;
+            self.has_passed_barrier = true;
         }
         let revision = self.store.revision();
         let watcher = Watcher::new(request, keys, revision, (slot, self.store.service.watch().count_watch()));

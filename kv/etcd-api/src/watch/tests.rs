@@ -129,6 +129,28 @@ async fn a_watch_from_now_passes_a_barrier_and_outlives_the_requests() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn watches_that_arrive_together_share_a_barrier_and_a_later_watch_has_its_own() {
+    let node = WatchFixture::new();
+    node.put("a");
+    let mut stream = node.open();
+    (0..50).for_each(|_| stream.send(Kind::CreateRequest(key("a"))));
+    assert_eq!(stream.summary().await, Vec::from_iter((0..50).map(|id| (id, 2, 0))));
+    assert_eq!(node.test.barriers(), 1);
+    stream.create(key("a")).await;
+    assert_eq!(node.test.barriers(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_reads_only_a_few_large_requests_ahead() {
+    let node = WatchFixture::new();
+    node.put("a");
+    let mut stream = node.open();
+    (0..40).for_each(|_| stream.send(Kind::CreateRequest(key(&"a".repeat(4096)))));
+    assert_eq!(stream.drain().await.len(), 40);
+    assert_eq!(node.test.barriers(), 10);
+}
+
+#[tokio::test(start_paused = true)]
 async fn ids_skip_those_in_use_and_a_rejection_leaves_the_stream_open() {
     let node = WatchFixture::new();
     let mut stream = node.open();

@@ -1,0 +1,39 @@
+//! Groups the requests of a watch stream that have arrived together, so that they can share one read barrier.
+//!
+//! **All requests of a group have arrived before its first request is handled.** A barrier that one of them starts therefore
+//! covers every write that was acknowledged before any of them was sent.
+
+use std::task::Poll;
+
+use etcd_proto::WatchRequest;
+use futures_util::{Stream, StreamExt, stream};
+use prost::Message;
+use tonic::Status;
+
+use super::Requests;
+
+/// A group ends at this size, which is about a hundred short requests. It is the size of one large request, so reading ahead
+/// at most doubles the memory of a stream's requests.
+const GROUP_BYTES: usize = 16 << 10;
+
+pub(super) struct Arrival {
+    pub(super) request: Result<WatchRequest, Status>,
+    pub(super) begins_group: bool,
+}
+
+/// Returns the requests in their order, and waits for none to fill a group. The result never ends, because watches outlive the
+/// client's side of their stream.
+pub(super) fn arrivals(requests: Requests) -> impl Stream<Item = Arrival> + Unpin {
+    let mut requests = requests.fuse();
+    let groups = stream::poll_fn(move |context| {
+        let (mut group, mut bytes) = (Vec::new(), 0);
+        while bytes < GROUP_BYTES
+            && let Poll::Ready(Some(request)) = requests.poll_next_unpin(context)
+        {
+            bytes += size_of::<Arrival>() + request.as_ref().map_or(0, Message::encoded_len);
+            group.push(Arrival { request, begins_group: group.is_empty() });
+        }
+        if group.is_empty() { Poll::Pending } else { Poll::Ready(Some(group)) }
+    });
+    groups.flat_map(stream::iter)
+}
