@@ -7,8 +7,9 @@ use local_cluster::program_at;
 use crate::backup::restore;
 use crate::cli::{PROGRAM, program, run};
 use crate::etcd::migration::{all_keys, assert_has_lease, fill};
-use crate::harness::{Cluster, free_port};
+use crate::harness::{Cluster, free_port, wait_for};
 use crate::observe::file_versions;
+use crate::raw_http::ask;
 
 const WAY_FORWARD: &str = "kv-service import";
 
@@ -23,7 +24,9 @@ async fn an_old_cluster_is_refused_and_its_keys_and_leases_are_imported() {
         let mut cluster = Cluster::new(engine, 1, &[]);
         cluster.node(1).program = old_build();
         cluster.node(1).etcd = Some(free_port());
-        cluster.start_all().await;
+        // This build's client cannot decode the old node's status.
+        cluster.run_all();
+        wait_for("the old node is ready", async || cluster.is_ready(1).await.then_some(())).await;
         fill(cluster.etcd(1)).await;
         let target = Cluster::start_with_etcd(engine, 1, &[]).await;
         run(&mut target.kv(&["import", "--from-etcd", &cluster.etcd(1).url()])).ok();
@@ -32,7 +35,7 @@ async fn an_old_cluster_is_refused_and_its_keys_and_leases_are_imported() {
 
         cluster.add_joining_node(2, 1, &[]);
         run(&mut cluster.command(2, &cluster.data_dir(2))).fails(1, &["another protocol version", WAY_FORWARD]);
-        assert_eq!(cluster.wait_until_up(1).await.members.len(), 1);
+        assert_eq!(ask(&cluster.http(1), "GET", "/v1/status", &[], "").json()["members"].as_array().unwrap().len(), 1);
 
         let backup = cluster.directory.path().join("backup");
         let mut save = program_at(&old_build(), cluster.directory.path());
