@@ -71,7 +71,7 @@ pub(crate) use routed::Routed;
 /// The size of the prefix of each gRPC message, which holds the compression flag and the length.
 const PREFIX_BYTES: usize = 5;
 /// The maximum size of a message in a stream of requests. Two keys of maximum length fit, also as JSON.
-const STREAMED_BYTES_MAX: usize = 16 << 10;
+pub(crate) const STREAMED_BYTES_MAX: usize = 16 << 10;
 
 type Call = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 

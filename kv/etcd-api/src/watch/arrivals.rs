@@ -11,10 +11,7 @@ use prost::Message;
 use tonic::Status;
 
 use super::Requests;
-
-/// A group ends at this size, which is about a hundred short requests. It is the size of one large request, so reading ahead
-/// at most doubles the memory of a stream's requests.
-const GROUP_BYTES: usize = 16 << 10;
+use crate::server::STREAMED_BYTES_MAX;
 
 pub(super) struct Arrival {
     pub(super) request: Result<WatchRequest, Status>,
@@ -23,11 +20,13 @@ pub(super) struct Arrival {
 
 /// Returns the requests in their order, and waits for none to fill a group. The result never ends, because watches outlive the
 /// client's side of their stream.
+///
+/// A group ends once it has the size of the largest request, which bounds the memory. That is about a hundred short requests.
 pub(super) fn arrivals(requests: Requests) -> impl Stream<Item = Arrival> + Unpin {
     let mut requests = requests.fuse();
     let groups = stream::poll_fn(move |context| {
         let (mut group, mut bytes) = (Vec::new(), 0);
-        while bytes < GROUP_BYTES
+        while bytes < STREAMED_BYTES_MAX
             && let Poll::Ready(Some(request)) = requests.poll_next_unpin(context)
         {
             bytes += size_of::<Arrival>() + request.as_ref().map_or(0, Message::encoded_len);
