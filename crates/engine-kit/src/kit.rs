@@ -16,9 +16,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::{
-    EngineConfig, EngineError, EngineInfo, EngineStatus, Leadership, LogIndex, LogRead, LogReadId, LogTime, Membership,
-    MonoTime, NodeId, Outgoing, Payload, Protocol, ProtocolInput, ProtocolOutput, ReadMode, Recovered, Rejection,
-    RequestId, Serial, WriteId,
+    EngineConfig, EngineError, EngineInfo, EngineOption, EngineStatus, Leadership, LogIndex, LogRead, LogReadId,
+    LogTime, Membership, MonoTime, NodeId, Outgoing, Payload, Protocol, ProtocolInput, ProtocolOutput, ReadMode,
+    Recovered, Rejection, RequestId, Serial, WriteId,
 };
 use engine_core::detector::DiskActivity;
 use engine_core::quorum_reads::QuorumReads;
@@ -27,12 +27,16 @@ use self::catch_up::CatchUp;
 use self::election::Election;
 use self::inbox::Inbox;
 use self::membership::Members;
+pub use self::proposals::COORDINATOR_FALLBACK;
 use self::proposals::Proposals;
 use self::stall::StallTimer;
 use crate::context::{Context, Rules};
 use crate::link::{Link, batch_bytes_max};
 use crate::message::{Body, Item, Message};
 use crate::value::Value;
+
+/// The maximum number of options of a protocol, with the option that the kit adds.
+const OPTIONS_MAX: usize = 32;
 
 /// A [`Protocol`] that decides its slots by the rules `R`.
 #[derive(Debug)]
@@ -73,6 +77,7 @@ impl<R: Rules> Protocol for Kit<R> {
         has_flexible_quorums: false,
         has_independent_slots: true,
         has_terms: false,
+        options: Self::OPTIONS.split_at(R::INFO.options.len() + R::INFO.appends_at_any_node as usize).0,
         ..R::INFO
     }];
 
@@ -192,6 +197,14 @@ impl<R: Rules> Protocol for Kit<R> {
 }
 
 impl<R: Rules> Kit<R> {
+    /// The options of the rules, followed by the kit's option. A constant cannot have a length that depends on `R`.
+    const OPTIONS: &'static [EngineOption; OPTIONS_MAX] = &{
+        assert!(R::INFO.options.len() < OPTIONS_MAX, "the rules have too many options");
+        let mut all = [COORDINATOR_FALLBACK; OPTIONS_MAX];
+        all.split_at_mut(R::INFO.options.len()).0.copy_from_slice(R::INFO.options);
+        all
+    };
+
     fn on_message(&mut self, from: NodeId, Message { version, body }: Message<R::Message>) {
         self.cx.peers.record_contact(from, self.cx.now);
         match body {

@@ -26,7 +26,7 @@ pub use consensus_api::{Ballot, EngineInfo, EngineOption, LogIndex, MonoTime, No
 pub use engine_core::Registry;
 
 pub use self::context::{Context, Rules};
-pub use self::kit::Kit;
+pub use self::kit::{COORDINATOR_FALLBACK, Kit};
 pub use self::message::Message;
 pub use self::quorum::{Acknowledgements, Promise, Promises};
 pub use self::value::{Value, ValueId, Vote};

@@ -12,7 +12,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use consensus_api::{
-    Data, DuplicateFilter, Limits, LogIndex, LogTime, MonoTime, NodeId, Payload, Rejection, RequestId, Serial,
+    Data, DuplicateFilter, EngineOption, Limits, LogIndex, LogTime, MonoTime, NodeId, Payload, Rejection, RequestId,
+    Serial,
 };
 
 use super::Kit;
@@ -22,6 +23,12 @@ use crate::value::Value;
 
 /// A command that has lost this many slots goes to the coordinator. A distant node could otherwise lose every race.
 const ATTEMPTS_MAX: u32 = 3;
+
+/// The option that the kit adds to a protocol in which any node proposes. The fallback is not part of such a protocol.
+pub const COORDINATOR_FALLBACK: EngineOption = EngineOption::optimisation(
+    "coordinator-fallback",
+    "A node sends a command that has lost three slots to the coordinator, so that it cannot lose for ever.",
+);
 
 #[derive(Debug)]
 struct Proposal {
@@ -229,7 +236,9 @@ impl<R: Rules> Kit<R> {
             let attempts = proposal.attempts;
             let value = Value { log_time: proposal.value.log_time.max(log_time), ..proposal.value.clone() };
             if may_propose
-                && (attempts < ATTEMPTS_MAX || coordinator.is_none())
+                && (attempts < ATTEMPTS_MAX
+                    || coordinator.is_none()
+                    || !self.cx.config.options.is_on(&COORDINATOR_FALLBACK))
                 && let Some(slot) = self.propose(value.clone())
             {
                 // After a new ballot, the rules may use a slot again whose first value no majority has seen.

@@ -176,7 +176,10 @@ impl Knobs {
         // These two are knobs of the timing, from which the fault injector learns which faults a cluster can survive.
         let is_knob = |name| [engine_core::PRE_VOTE.name, engine_core::CHECK_QUORUM.name].contains(&name);
         let is_drawn = |it: &&EngineOption| matches!(it.kind, OptionKind::Bool { .. }) && !is_knob(it.name);
-        for option in options.iter().filter(is_drawn).filter(|it| it.name != DIRECT_ACKS.name) {
+        // Without the kit's fallback, a command may lose every race, so no run could demand progress.
+        for option in
+            options.iter().filter(is_drawn).filter(|it| ![DIRECT_ACKS.name, "coordinator-fallback"].contains(&it.name))
+        {
             let seed =
                 option.name.bytes().fold(seed, |seed, byte| SeededRandom::new(seed ^ u64::from(byte)).next_u64());
             self.options.set(option, OptionValue::Bool(are_all_on || SeededRandom::new(seed).below(2) == 0));
