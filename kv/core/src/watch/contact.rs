@@ -20,6 +20,8 @@ const INTERVAL_MIN: Duration = Duration::from_millis(100);
 const INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// A read waits at least this long, so that a busy node does not count as partitioned.
 const TIMEOUT_MIN: Duration = Duration::from_secs(2);
+/// A state machine that needs longer for one entry hangs. The largest range delete takes a fraction of this time.
+const APPLY_TIME_MAX: Duration = Duration::from_secs(30);
 
 pub(super) struct Contact {
     backend: Arc<Backend>,
@@ -78,8 +80,15 @@ impl Contact {
         outcome.map_err(|cause| match cause {
             // The node is overloaded, which does not mean that it has lost contact.
             Error::Log(Rejection::Busy) => cause,
+            Error::Log(Rejection::StateMachineLags { .. }) if self.is_applying() => Error::Log(Rejection::Busy),
             _ => Error::Partitioned(Box::new(cause)),
         })
+    }
+
+    /// Returns whether the state machine is at work. If it is idle and lags, the node's disk hangs.
+    fn is_applying(&self) -> bool {
+        let busy_for = self.backend.log.status().stalls.applier;
+        !busy_for.is_zero() && busy_for < APPLY_TIME_MAX
     }
 
     /// Checks that a linearizable read succeeds, or reuses the outcome of a recent check. All watches share one read at

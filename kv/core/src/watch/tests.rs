@@ -205,6 +205,18 @@ async fn an_overloaded_node_tells_a_new_watch_that_it_is_busy() {
     assert_eq!(started.map(drop), Err(Error::Log(Rejection::Busy)));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_busy_state_machine_is_no_partition_but_a_hung_one_is() {
+    for (busy_for_s, has_contact) in [(0, false), (3, true), (60, false)] {
+        let node = WatchFixture::new();
+        let mut watcher = node.watch("k", WatchPosition::before(1)).await.unwrap();
+        *node.log.lasting_failure.lock() = Some(Rejection::StateMachineLags { entries: 1 }.into());
+        node.log.status.lock().stalls.applier = Duration::from_secs(busy_for_s);
+        let ended = runtime::time::timeout(Duration::from_secs(20), async { while watcher.next().await.is_ok() {} });
+        assert_eq!(ended.await.is_err(), has_contact, "{busy_for_s} s");
+    }
+}
+
 #[tokio::test]
 async fn a_position_of_another_cluster_is_rejected() {
     let node = WatchFixture::new();
