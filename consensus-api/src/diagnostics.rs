@@ -11,8 +11,6 @@ use crate::ids::NodeId;
 pub struct Diagnostics {
     /// The shortest recent round trip to each voter. A follower measures them only while its leader has a distant voter.
     pub round_trips: BTreeMap<NodeId, Duration>,
-    /// How long the links and the hold of local reads delay a proposal of this node, or `None` without measurements.
-    pub proposal_delay: Option<Duration>,
     /// At the leader, the calculated mean latency of a put for each voter that has measured its links, if that voter led.
     pub put_latencies: BTreeMap<NodeId, Duration>,
     /// At the leader, why it keeps the leadership.

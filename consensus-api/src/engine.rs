@@ -230,7 +230,7 @@ pub enum Input<M> {
     TransferLeadership {
         /// The request id, which a rejection repeats.
         id: RequestId,
-        /// The next leader. `None` selects the most up-to-date voter.
+        /// The next leader. `None` selects the voter with the highest priority among those that keep up.
         to: Option<NodeId>,
     },
     /// End the current era, unless `to` is already its engine (`engine_core::switchable`). Completes when an entry with

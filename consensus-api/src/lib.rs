@@ -56,6 +56,7 @@ mod member_change;
 mod membership;
 pub mod membership_change;
 mod options;
+mod pressure;
 mod protocol;
 mod quorum;
 mod random;
@@ -94,9 +95,10 @@ pub use log_store::{HistoryUpdate, LogStore, RecoveredLog, StoredHistory, Write}
 pub use member_change::{MemberChange, MemberError};
 pub use membership::{AppliedMembership, Epoch, MEMBERS_MAX, Member, Membership, VOID_REPLY};
 pub use options::{
-    AgreedOptions, EngineOption, EngineOptions, INFLIGHT_MESSAGES_MAX, OptionError, OptionKind, OptionValue,
-    UNCOMMITTED_ENTRIES_MAX, limits_with,
+    ADMISSION, AgreedOptions, EngineOption, EngineOptions, INFLIGHT_MESSAGES_MAX, MESSAGE_BYTES_MAX, OptionError,
+    OptionKind, OptionValue, SHARED_ENTRIES, UNCOMMITTED_ENTRIES_MAX, limits_with,
 };
+pub use pressure::{Pressure, Queue};
 pub use protocol::{Leadership, Protocol, ProtocolInput, ProtocolOutput, QuorumView, ReadState};
 pub use quorum::{Quorums, VoteResult, Votes};
 pub use random::SeededRandom;

@@ -66,8 +66,8 @@ use crate::time::{LogTime, MonoTime};
 /// 11. **An impossible state fails an `assert!`**, in release builds too. A disk that contradicts itself is an error of
 ///     [`recover`](Self::recover).
 ///
-/// The adapter adds the options `uncommitted-entries-max` and `inflight-messages-max`, whose values are in
-/// [`EngineConfig::limits`]. A protocol with elections can list `engine_core::PRE_VOTE` and
+/// The adapter adds the options `uncommitted-entries-max`, `inflight-messages-max` and `message-bytes-max`, whose values
+/// are in [`EngineConfig::limits`]. A protocol with elections can list `engine_core::PRE_VOTE` and
 /// `engine_core::CHECK_QUORUM`, whose values are in [`EngineConfig::timing`].
 ///
 /// # Protocols in which any node proposes

@@ -12,6 +12,7 @@ use crate::diagnostics::Diagnostics;
 use crate::engine::{EngineStatus, RoleChange};
 use crate::ids::{EngineName, Era, LogIndex, NodeId};
 use crate::membership::{AppliedMembership, Membership};
+use crate::pressure::{Pressure, Queue};
 use crate::read_mode::ReadMode;
 use crate::rejection::Rejection;
 
@@ -195,25 +196,29 @@ pub trait ReplicatedLog: Send + Sync {
     /// Once `timeout` has passed or the future is dropped, this node does not send or propose the command again.
     async fn propose(&self, command: Bytes, timeout: Duration) -> Result<Applied, RequestError>;
 
-    /// Works like [`propose`](Self::propose), whose flow is zero. A flow is any number that stands for a client. An
-    /// overloaded node shares half of its capacity equally among the flows, so a client that retries at once cannot
-    /// starve a client that backs off.
-    async fn propose_in_flow(&self, flow: u64, command: Bytes, timeout: Duration) -> Result<Applied, RequestError> {
-        let _ = flow;
+    /// Works like [`propose`](Self::propose), but does not wait for room. It is for a caller with a proposer of its own, which
+    /// follows the [`pressure`](Self::pressure).
+    async fn append(&self, command: Bytes, timeout: Duration) -> Result<Applied, RequestError> {
         self.propose(command, timeout).await
     }
 
-    /// Returns the size in bytes up to which a caller should pack requests into one command. It shrinks under overload,
-    /// when a larger command could not be applied in time.
-    fn batch_bytes_max(&self) -> usize {
-        usize::MAX
+    /// Returns the measured waits in the queues that this node's writes cross.
+    fn pressure(&self) -> Pressure {
+        Pressure::default()
     }
 
-    /// Works like [`propose`](Self::propose), but may return as soon as the leader has applied the command, while this
+    /// Counts a command that has `waited` in vain for room in `queue`, and returns its rejection. That is [`Rejection::Busy`],
+    /// unless this node has applied nothing meanwhile, so that another node might serve the command.
+    fn refuse(&self, queue: Queue, waited: Duration) -> Rejection {
+        let _ = (queue, waited);
+        Rejection::Busy
+    }
+
+    /// Works like [`append`](Self::append), but may return as soon as the leader has applied the command, while this
     /// node still lags. Use it for a small, urgent command whose caller does not read this node's state afterwards. By
     /// default, it waits for this node.
     async fn propose_with_early_reply(&self, command: Bytes, timeout: Duration) -> Result<Applied, RequestError> {
-        self.propose(command, timeout).await
+        self.append(command, timeout).await
     }
 
     /// Waits until this node has applied every write that was acknowledged before the call. A read of its tables is
@@ -256,7 +261,8 @@ pub trait ReplicatedLog: Send + Sync {
         timeout: Duration,
     ) -> Result<LogIndex, RequestError>;
 
-    /// Transfers leadership to `to`, or to the most up-to-date other voter. Returns once the new leader is known here.
+    /// Transfers leadership to `to`, or to the voter with the highest priority among the others that keep up.
+    /// Returns once the new leader is known here.
     /// Other requests wait in the meantime. If the transfer times out, the old leader continues
     /// ([`Rejection::TransferFailed`]).
     async fn transfer_leadership(&self, to: Option<NodeId>, timeout: Duration) -> Result<(), RequestError>;

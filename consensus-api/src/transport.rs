@@ -51,7 +51,7 @@ pub struct Incoming {
 /// Sends messages between the nodes of a cluster over authenticated connections.
 ///
 /// Messages may be lost, duplicated, delayed and reordered. Engines handle all of this, so a transport needs no
-/// retries.
+/// retries. On a full link, [`Lane::Control`] should overtake the other lanes: that is how a replica measures the link's queue.
 #[async_trait]
 pub trait Transport: Send + Sync + 'static {
     /// Queues a message. Never blocks. Drops the message if the peer is unknown, unreachable or too slow.

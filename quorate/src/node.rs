@@ -9,11 +9,11 @@
 //! `open` takes all steps at once.
 
 mod backup;
-mod batch_channel;
 mod builder;
 mod database_folder;
 #[cfg(feature = "rocksdb")]
 mod directory;
+mod entries;
 mod error;
 mod founders;
 mod greeter;
@@ -22,8 +22,7 @@ mod join;
 mod link;
 mod members;
 mod open;
-mod proposal_queue;
-mod proposer;
+mod propose;
 #[cfg(feature = "quic")]
 mod quic;
 mod removal;
@@ -41,7 +40,7 @@ pub use handle::Node;
 pub use join::{JoinRequest, JoinTicket, ParseJoinError};
 pub use link::Network;
 pub use open::{InMemory, OpenStore};
-pub(crate) use proposer::EncodedCommand;
+pub(crate) use propose::EncodedCommand;
 #[cfg(feature = "quic")]
 pub use quic::{Security, successor_cluster};
 pub use startup::{Listening, Ready};

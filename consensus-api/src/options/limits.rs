@@ -1,7 +1,27 @@
-//! The options that every `engine_core::ProtocolEngine` has. Each one overrides a field of [`Limits`].
+//! The options that limit and batch the writes of every `engine_core::ProtocolEngine`.
 
 use super::{EngineOption, EngineOptions, OptionKind, OptionValue};
 use crate::limits::Limits;
+
+/// Whether the proposer's window follows the [pressure](crate::Pressure). If it is off, only the [`Limits`] hold writes back.
+pub const ADMISSION: EngineOption = EngineOption::optimisation(
+    "admission",
+    "A node holds writes back while a disk, a link or the state machine is full.",
+);
+
+/// Whether the proposer packs concurrent commands into one entry.
+pub const SHARED_ENTRIES: EngineOption = EngineOption::optimisation(
+    "shared-entries",
+    "Concurrent commands share a log entry, and wait up to 5 ms for that.",
+);
+
+/// Overrides [`Limits::message_bytes_max`].
+pub const MESSAGE_BYTES_MAX: EngineOption = EngineOption {
+    name: "message-bytes-max",
+    help: "The maximum size of the entries in one message. A larger entry is sent alone, so 1 turns batching off.",
+    kind: OptionKind::Number { default: 1 << 20, min: 1, max: 1 << 20 },
+    must_agree: false,
+};
 
 /// Overrides [`Limits::uncommitted_entries_max`].
 pub const UNCOMMITTED_ENTRIES_MAX: EngineOption = count(
@@ -27,6 +47,7 @@ pub fn limits_with(limits: Limits, options: &EngineOptions) -> Limits {
     Limits {
         uncommitted_entries_max: given(&UNCOMMITTED_ENTRIES_MAX).unwrap_or(limits.uncommitted_entries_max),
         inflight_messages_max: given(&INFLIGHT_MESSAGES_MAX).unwrap_or(limits.inflight_messages_max),
+        message_bytes_max: given(&MESSAGE_BYTES_MAX).unwrap_or(limits.message_bytes_max),
         ..limits
     }
 }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use consensus_api::{ClockState, Diagnostics, ReplicaStatus, Role, StoreCounts};
+use consensus_api::{ClockState, Diagnostics, Pressure, Queue, ReplicaStatus, Role, StoreCounts};
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 use replica::{ITERATIONS, ReplicaCounts};
@@ -65,6 +65,12 @@ fn encode_queues(encoder: &mut DescriptorEncoder<'_>, status: &ReplicaStatus, co
         ("apply", engine.commit_index.0.saturating_sub(status.applied_index.0)),
     ];
     gauges_by(encoder, "quorate_queue_length", "Items that wait in a queue", "queue", queues)?;
+    let Pressure { disk, link, state_machine, .. } = counts.pressure;
+    let waits = [(Queue::Disk, disk), (Queue::Link, link), (Queue::StateMachine, state_machine)];
+    let waits = waits.map(|(queue, wait)| (queue.name(), wait.as_secs_f64()));
+    gauges_by(encoder, "quorate_queue_wait_seconds", "How long this node's writes wait in a queue", "queue", waits)?;
+    let refusals = Queue::ALL.map(|queue| [("queue", queue.name())]).into_iter().zip(counts.refused_commands);
+    counters_by(encoder, "quorate_refused_commands", "Commands that were refused because a queue was full", refusals)?;
     let stalls = [("engine", stalls.engine), ("disk", stalls.disk), ("applier", stalls.applier)];
     let stalls = stalls.map(|(part, time)| (part, time.as_secs_f64()));
     gauges_by(encoder, "quorate_stall_seconds", "How long a part has made no progress", "part", stalls)

@@ -24,6 +24,7 @@ use crate::counters::Counters;
 use crate::early_reply::WantedReplies;
 use crate::error::{FatalError, PartError, catch_panic, fatal};
 use crate::pending::{Pending, Response};
+use crate::pressure::Gauges;
 use crate::transfer_task::TransferTask;
 use crate::watchdog::{Iteration, Watchdog};
 
@@ -118,6 +119,7 @@ pub(crate) struct Applier {
     /// The members as of the applied index, shared with the handle.
     pub(crate) membership: Arc<Mutex<Option<AppliedMembership>>>,
     pub(crate) counters: Arc<Counters>,
+    pub(crate) gauges: Arc<Gauges>,
     pub(crate) watchdog: Arc<Watchdog>,
     /// The number of snapshots installed.
     pub(crate) generation: u64,
@@ -259,6 +261,7 @@ impl Applier {
     /// Publishes that the state machine has applied `count` more entries. Returns its hashes.
     fn record_applied(&mut self, count: usize, through: LogIndex) -> Result<AppliedHash, StoreError> {
         self.applied.store(through.0, Ordering::Release);
+        self.gauges.on_applied(through, clock::now());
         self.counters.applied_entries.fetch_add(count as u64, Ordering::Relaxed);
         self.report_tick_interval();
         let state = self.machine.applied()?;
@@ -311,6 +314,7 @@ impl Applier {
         self.generation += 1;
         self.membership.lock().clone_from(&state.membership);
         self.applied.store(index.0, Ordering::Release);
+        self.gauges.on_applied(index, clock::now());
         // The snapshot may cover these entries; their replies are lost.
         self.pending.fail_pending_entries();
         self.completions.send(Completion::Installed(state));

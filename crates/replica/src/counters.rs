@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use consensus_api::NodeId;
+use consensus_api::{NodeId, Pressure, Queue};
 use parking_lot::Mutex;
 
 use crate::histogram::Histogram;
@@ -33,6 +33,10 @@ pub struct ReplicaCounts {
     pub pending_writes: u64,
     /// The number of peer messages that were queued when the engine last ran.
     pub pending_messages: u64,
+    /// The waits in the queues that this node's writes cross.
+    pub pressure: Pressure,
+    /// The commands that were refused because a queue was full, in the order of [`Queue::ALL`].
+    pub refused_commands: [u64; Queue::ALL.len()],
     /// The gaps in this node's durable log.
     pub holes: Holes,
     /// How many committed entries each peer had yet to apply when its last hashes arrived. Followers know this too.
@@ -51,6 +55,7 @@ pub(crate) struct Counters {
     pub(crate) apply_durations: Mutex<Histogram>,
     pub(crate) pending_writes: AtomicU64,
     pub(crate) pending_messages: AtomicU64,
+    pub(crate) refused_commands: [AtomicU64; Queue::ALL.len()],
     pub(crate) stored: Mutex<StoredIndexes>,
     pub(crate) reported_lags: Mutex<BTreeMap<NodeId, u64>>,
     pub(crate) peer_logs: PeerLogs,
@@ -68,6 +73,7 @@ impl Counters {
             apply_durations: *self.apply_durations.lock(),
             pending_writes: read(&self.pending_writes),
             pending_messages: read(&self.pending_messages),
+            refused_commands: self.refused_commands.each_ref().map(read),
             reported_lags: self.reported_lags.lock().clone(),
             ..ReplicaCounts::default()
         }

@@ -15,7 +15,6 @@
 mod peers;
 mod rollback;
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -23,7 +22,7 @@ use std::time::Duration;
 use consensus_api::{
     AppliedMembership, ClockState, Diagnostics, Engine, EngineName, EngineSet, EngineStatus, Input, LogId, LogIndex,
     LogRead, Membership, MonoTime, NodeId, Outgoing, ReadMode, Record, Rejected, Rejection, RequestId, Role,
-    RoleChange, SendSnapshot, SharedEntry, Transport, Write, WriteId,
+    RoleChange, SendSnapshot, SharedEntry, Transport, Write,
 };
 use parking_lot::Mutex;
 use runtime::worker;
@@ -31,7 +30,6 @@ use tokio::sync::{Notify, mpsc, watch};
 
 pub(crate) use self::rollback::Held;
 use crate::Divergence;
-use crate::admission::AdmissionControl;
 use crate::applier::{self, Applier, ApplierJob};
 use crate::clock;
 use crate::completions::{Completion, SnapshotReply};
@@ -42,6 +40,7 @@ use crate::early_reply::{EarlyReplyMessage, WantedReplies};
 use crate::error::FatalError;
 use crate::milestones::Milestones;
 use crate::pending::{Pending, Response};
+use crate::pressure::{Gauges, PressureMonitor};
 use crate::quorum_silence::QuorumSilence;
 use crate::receiver::PeerMessage;
 use crate::role_metrics;
@@ -90,7 +89,7 @@ pub(crate) struct Driver<E: Engine> {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) pending: Arc<Pending>,
     pub(crate) shared: SharedStatus,
-    pub(crate) unsynced: UnsyncedWrites,
+    pub(crate) pressure: PressureMonitor,
     pub(crate) silence: QuorumSilence,
     pub(crate) snapshots: SnapshotHandle,
     pub(crate) consistency: ConsistencyCheck,
@@ -108,41 +107,6 @@ pub(crate) struct Driver<E: Engine> {
 /// proposals. A quorum may make progress without this disk. An engine that bounds its unwritten entries rejects
 /// earlier, and also rejects forwarded proposals.
 const UNSYNCED_BYTES_MAX: usize = 256 << 20;
-
-/// Writes that are not durable yet.
-#[derive(Default)]
-pub(crate) struct UnsyncedWrites {
-    /// The writes in order, each with its size and start time.
-    writes: VecDeque<(WriteId, usize, MonoTime)>,
-    bytes: usize,
-    persisted_at: MonoTime,
-}
-
-impl UnsyncedWrites {
-    fn written(&mut self, write: &Write) {
-        let bytes = write.entries.size_bytes();
-        self.writes.push_back((write.id, bytes, clock::now()));
-        self.bytes += bytes;
-    }
-
-    /// Returns the size of the completed writes, and how long the disk has worked on them.
-    fn persisted(&mut self, through: WriteId, now: MonoTime) -> (usize, Duration) {
-        let (bytes_before, began) = (self.bytes, self.oldest().unwrap_or(now).max(self.persisted_at));
-        while let Some((write, bytes, _)) = self.writes.front().copied()
-            && write <= through
-        {
-            self.writes.pop_front();
-            self.bytes -= bytes;
-        }
-        self.persisted_at = now;
-        (bytes_before - self.bytes, now.since(began))
-    }
-
-    /// Returns when the oldest write began.
-    fn oldest(&self) -> Option<MonoTime> {
-        self.writes.front().map(|(_, _, began)| *began)
-    }
-}
 
 #[derive(Clone)]
 pub(crate) struct StatusSnapshot {
@@ -165,7 +129,7 @@ pub(crate) struct SharedStatus {
     pub(crate) counters: Arc<Counters>,
     pub(crate) watchdog: Arc<Watchdog>,
     pub(crate) wanted_replies: Arc<WantedReplies>,
-    pub(crate) admission: Arc<AdmissionControl>,
+    pub(crate) gauges: Arc<Gauges>,
     pub(crate) diagnostics: Arc<Mutex<Arc<Diagnostics>>>,
     pub(crate) milestones: Arc<Milestones>,
     pub(crate) versions: Arc<Versions>,
@@ -181,7 +145,7 @@ impl SharedStatus {
     pub(crate) fn new(status: StatusSnapshot, role: RoleChange) -> SharedStatus {
         let (status, role) = (watch::Sender::new(status), watch::Sender::new(role));
         let (status, role) = (Arc::new(status), Arc::new(role));
-        let (applied_membership, counters, watchdog, wanted_replies, admission, versions) = Default::default();
+        let (applied_membership, counters, watchdog, wanted_replies, gauges, versions) = Default::default();
         SharedStatus {
             status,
             role,
@@ -194,7 +158,7 @@ impl SharedStatus {
             counters,
             watchdog,
             wanted_replies,
-            admission,
+            gauges,
             versions,
         }
     }
@@ -221,7 +185,7 @@ impl<E: Engine> Driver<E> {
             let since = clock::now();
             self.shared.watchdog.engine.set(Some(since));
             let deadline = self.core.engine().deadline().min(self.silence.deadline()).min(self.rollbacks.deadline());
-            let wait = deadline.since(since).min(WAIT_MAX);
+            let wait = deadline.min(self.pressure.deadline()).since(since).min(WAIT_MAX);
             let mut batch: Vec<Input<E::Message>> = Vec::new();
             let mut stop = false;
             let iteration = tokio::select! {
@@ -284,17 +248,19 @@ impl<E: Engine> Driver<E> {
             match &input {
                 Input::Propose { id, .. } if abandoned.binary_search(id).is_ok() => continue,
                 Input::Persisted { write } => {
-                    let (bytes, duration) = self.unsynced.persisted(*write, now);
-                    self.shared.admission.on_write(bytes, duration);
+                    self.pressure.unsynced.on_persisted(*write, now);
                     self.rollbacks.on_persisted(*write);
                 }
-                Input::Message { from, .. } => self.silence.on_message(*from),
+                Input::Message { from, .. } => {
+                    self.silence.on_message(*from);
+                    self.pressure.on_heard(*from, now);
+                }
                 // A sole voter needs no peer to serve, but its learners may know that it is an old copy.
                 Input::Propose { id, .. } | Input::Read { id, .. } if self.rollbacks.is_waiting() => {
                     self.pending.respond([(*id, Response::Rejected(Rejection::NoLeader))]);
                     continue;
                 }
-                Input::Propose { id, .. } if self.unsynced.bytes > UNSYNCED_BYTES_MAX => {
+                Input::Propose { id, .. } if self.pressure.unsynced.bytes() > UNSYNCED_BYTES_MAX => {
                     self.pending.respond([(*id, Response::Rejected(Rejection::Busy))]);
                     continue;
                 }
@@ -337,8 +303,11 @@ impl<E: Engine> Driver<E> {
         self.shared
             .is_quorum_silent
             .send_if_modified(|was_silent| std::mem::replace(was_silent, is_silent) != is_silent);
-        self.shared.watchdog.disk.set(self.unsynced.oldest());
-        self.shared.counters.pending_writes.store(self.unsynced.writes.len() as u64, Ordering::Relaxed);
+        self.shared.watchdog.disk.set(self.pressure.unsynced.oldest());
+        self.shared.counters.pending_writes.store(self.pressure.unsynced.len() as u64, Ordering::Relaxed);
+        if self.pressure.is_due(now) {
+            self.pressure.sample(&self.shared.status.borrow().engine, &*self.transport, &self.shared.gauges, now);
+        }
         if self.snapshots.policy.is_due(now, self.core.applied()) {
             self.snapshots.take(None);
         }
@@ -346,6 +315,7 @@ impl<E: Engine> Driver<E> {
         if now.since(self.hashes_sent_at) >= SEND_INTERVAL {
             self.hashes_sent_at = now;
             self.send_reports();
+            self.snapshots.policy.stagger(self.node, &self.shared.status.borrow().engine.membership);
         }
         if now >= self.diagnostics_due {
             self.diagnostics_due = now + DIAGNOSTICS_INTERVAL;
@@ -355,7 +325,6 @@ impl<E: Engine> Driver<E> {
 
     fn publish_diagnostics(&self) {
         let diagnostics = Arc::new(self.core.engine().diagnostics());
-        self.shared.admission.on_path_delay(diagnostics.proposal_delay.unwrap_or_default());
         let before = std::mem::replace(&mut *self.shared.diagnostics.lock(), diagnostics.clone());
         let clock_of = |it: &Diagnostics| it.local_reads.map(|local| local.clock);
         match clock_of(&diagnostics).filter(|clock| clock_of(&before) != Some(*clock)) {
@@ -513,9 +482,6 @@ impl<E: Engine> ActionHandler<E::Message> for Driver<E> {
             self.snapshots.on_leader_lost(lost);
         }
         self.silence.restart(change.role == Role::Leader && self.engines.in_era(era).appends_at_any_node, clock::now());
-        if change.leader.is_some() {
-            self.shared.admission.on_leader(change.ballot);
-        }
         self.shared.publish_role(change);
         Ok(())
     }
@@ -529,7 +495,7 @@ impl<E: Engine> ActionHandler<E::Message> for Driver<E> {
     }
 
     fn write(&mut self, write: Write) -> Result<(), FatalError> {
-        self.unsynced.written(&write);
+        self.pressure.unsynced.on_written(write.id, write.entries.size_bytes(), clock::now());
         self.write_stamped(write)
     }
 
@@ -540,6 +506,9 @@ impl<E: Engine> ActionHandler<E::Message> for Driver<E> {
 
     fn apply(&mut self, records: Vec<Record>) -> Result<(), FatalError> {
         self.snapshots.policy.count(&records);
+        if let Some(last) = records.last() {
+            self.shared.gauges.on_committed(last.last_index(), self.stepped_at);
+        }
         let generation = self.snapshots.installations.generation();
         let mut entries = Vec::with_capacity(records.len());
         for record in records {

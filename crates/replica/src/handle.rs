@@ -8,24 +8,26 @@
 mod change_membership;
 mod events;
 mod leader_transfer;
+mod propose;
 mod read_barrier;
 mod switch_engine;
 #[cfg(test)]
 pub(crate) mod test_harness;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_api::{
     Applied, AppliedMembership, EngineName, EngineSet, Era, EventStream, LogIndex, Membership, NodeId, Permit,
-    ReadMode, Rejection, ReplicaStatus, ReplicatedLog, RequestError, RequestId, RoleChange, StatusPredicate,
+    Pressure, Queue, ReadMode, Rejection, ReplicaStatus, ReplicatedLog, RequestError, RequestId, RoleChange,
+    StatusPredicate,
 };
 use runtime::time::{Instant, timeout_at};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::admission::{Admitted, Ending, Work};
 use crate::clock;
 use crate::counters::ReplicaCounts;
 use crate::digest_worker::DigestReply;
@@ -33,6 +35,7 @@ use crate::driver::{Request, SharedStatus, StatusSnapshot};
 use crate::error::FatalError;
 use crate::log_summary::{LogSummary, ReportedLog};
 use crate::pending::{Awaits, Pending, Response};
+use crate::proposer::{Class, Proposer, Write};
 
 /// The pause before a rejected request is repeated, unless the leader changes first. The node that rejected it may
 /// still follow a leader that has stepped down.
@@ -46,7 +49,9 @@ pub(crate) const ATTEMPT_TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 /// The reason that requests and observers receive after an orderly shutdown.
 pub(crate) const SHUT_DOWN: &str = "it was shut down";
 
-/// The handle of a running replica, returned by [`start`](crate::start). It implements [`ReplicatedLog`].
+/// The handle of a running replica, returned by [`start`](crate::start). It implements [`ReplicatedLog`]. Clones refer
+/// to the same replica.
+#[derive(Clone)]
 pub struct Replica {
     pub(crate) engines: EngineSet,
     pub(crate) node: NodeId,
@@ -57,6 +62,7 @@ pub struct Replica {
     pub(crate) requests: mpsc::Sender<Request>,
     pub(crate) digests: runtime::worker::SyncSender<Option<DigestReply>>,
     pub(crate) pending: Arc<Pending>,
+    pub(crate) proposer: Arc<Proposer<Replica>>,
     pub(crate) shared: SharedStatus,
     pub(crate) stopped: watch::Receiver<Option<Result<(), FatalError>>>,
 }
@@ -104,46 +110,10 @@ impl Replica {
         ReplicaCounts {
             logs,
             slow_iterations: self.shared.watchdog.slow_iterations(),
+            pressure: self.pressure(),
             pending_requests: self.pending.count() as u64,
             ..self.shared.counters.read()
         }
-    }
-
-    /// Works like [`propose`](ReplicatedLog::propose) for an entry that holds this many commands. The window counts each
-    /// of them, because a state machine may need long for a few bytes.
-    ///
-    /// # Errors
-    /// Fails like [`propose`](ReplicatedLog::propose).
-    pub async fn propose_batch(
-        &self,
-        command: Bytes,
-        commands: usize,
-        timeout: Duration,
-    ) -> Result<Applied, RequestError> {
-        self.admit_and_propose(Work { flow: 0, commands: commands.max(1), bytes: command.len() }, command, timeout)
-            .await
-    }
-
-    async fn admit_and_propose(&self, work: Work, command: Bytes, timeout: Duration) -> Result<Applied, RequestError> {
-        let (since, deadline) = (Instant::now(), clock::now() + timeout);
-        let mut admitted = self.admit(work, since, timeout).await?;
-        let applied_before = self.shared.status.borrow().applied_index;
-        let request = |id| Request::Propose { id, data: command.clone(), deadline };
-        let outcome = self.request_reply(timeout.saturating_sub(since.elapsed()), OnNewLeader::Wait, request).await;
-        admitted.ending = match &outcome {
-            Ok(applied) => Ending::Applied {
-                entries: applied.index.0.saturating_sub(applied_before.0),
-                members: self.shared.status.borrow().engine.membership.members.len(),
-            },
-            Err(RequestError::Rejected(_)) => Ending::Rejected,
-            Err(_) => Ending::Abandoned,
-        };
-        outcome
-    }
-
-    /// Returns how many commands should share an entry under the current load. It may be zero.
-    pub fn batch_commands_max(&self) -> usize {
-        self.shared.admission.batch_commands_max()
     }
 
     /// Sends one request and waits for its outcome. Returns `None` at the deadline, or once `abandoned` completes,
@@ -251,23 +221,6 @@ impl Replica {
         }
     }
 
-    /// Waits until a proposal may start. A rejection names the cause if another node could serve the proposal.
-    async fn admit(&self, work: Work, now: Instant, timeout: Duration) -> Result<Admitted<'_>, Rejection> {
-        if let Some(lag) = self.lag_of_state_machine(timeout / 2) {
-            return Err(lag);
-        }
-        let applied_before = self.shared.status.borrow().applied_index;
-        self.shared.admission.admit(work, now, now + timeout).await.ok_or_else(|| {
-            let (StatusSnapshot { engine, applied_index, .. }, waited) = (self.shared.read(), now.elapsed());
-            if applied_index > applied_before || waited < self.attempt_timeout {
-                return Rejection::Busy;
-            }
-            let stalled =
-                engine.leader.map_or(Rejection::NoLeader, |_| Rejection::NoQuorum { waited_ms: millis(waited) });
-            self.lag_of_state_machine(Duration::ZERO).unwrap_or(stalled)
-        })
-    }
-
     fn unapplied_entries(&self) -> u64 {
         let status = self.shared.status.borrow();
         status.engine.commit_index.0.saturating_sub(status.applied_index.0)
@@ -335,15 +288,32 @@ pub(crate) fn millis(duration: Duration) -> u64 {
 #[async_trait]
 impl ReplicatedLog for Replica {
     async fn propose(&self, command: Bytes, timeout: Duration) -> Result<Applied, RequestError> {
-        self.propose_batch(command, 1, timeout).await
+        let deadline = Instant::now() + timeout;
+        let write = Write { commands: vec![command], key: (), flow: 0, class: Class::Normal, deadline };
+        self.proposer.submit(self, write).await.remove(0)
     }
 
-    async fn propose_in_flow(&self, flow: u64, command: Bytes, timeout: Duration) -> Result<Applied, RequestError> {
-        self.admit_and_propose(Work { flow, commands: 1, bytes: command.len() }, command, timeout).await
+    async fn append(&self, command: Bytes, timeout: Duration) -> Result<Applied, RequestError> {
+        if let Some(lag) = self.lag_of_state_machine(timeout / 2) {
+            return Err(lag.into());
+        }
+        let deadline = clock::now() + timeout;
+        self.request_reply(timeout, OnNewLeader::Wait, |id| Request::Propose { id, data: command.clone(), deadline })
+            .await
     }
 
-    fn batch_bytes_max(&self) -> usize {
-        self.shared.admission.batch_bytes_max()
+    fn pressure(&self) -> Pressure {
+        self.shared.gauges.read(clock::now())
+    }
+
+    fn refuse(&self, queue: Queue, waited: Duration) -> Rejection {
+        self.shared.counters.refused_commands[queue as usize].fetch_add(1, Ordering::Relaxed);
+        if waited < self.attempt_timeout || self.shared.gauges.since_applied(clock::now()) < waited {
+            return Rejection::Busy;
+        }
+        let leader = self.shared.role.borrow().leader;
+        let stalled = leader.map_or(Rejection::NoLeader, |_| Rejection::NoQuorum { waited_ms: millis(waited) });
+        self.lag_of_state_machine(Duration::ZERO).unwrap_or(stalled)
     }
 
     async fn propose_with_early_reply(&self, command: Bytes, timeout: Duration) -> Result<Applied, RequestError> {

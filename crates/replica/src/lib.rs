@@ -48,7 +48,6 @@
 #![warn(missing_docs)]
 #![warn(clippy::disallowed_methods, clippy::disallowed_macros)]
 
-mod admission;
 mod applier;
 pub mod clock;
 mod completions;
@@ -72,6 +71,8 @@ mod message;
 mod milestones;
 mod parts;
 mod pending;
+mod pressure;
+pub mod proposer;
 mod quorum_silence;
 mod reader;
 mod receiver;
@@ -111,6 +112,8 @@ use crate::error::fatal;
 use crate::handle::ATTEMPT_TIMEOUT_MARGIN;
 use crate::history::Histories;
 use crate::pending::Pending;
+use crate::pressure::PressureMonitor;
+use crate::proposer::Proposer;
 use crate::quorum_silence::QuorumSilence;
 use crate::receiver::PeerMessage;
 use crate::rollback_check::RollbackCheck;
@@ -173,7 +176,8 @@ pub fn new_boot_id(ident: &StoreIdent) -> u64 {
 pub fn start<E: Engine>(config: ReplicaConfig, parts: Parts) -> Result<Replica, ReplicaError> {
     let ReplicaConfig { engine, founders, requests_max, snapshots: settings } = config;
     let (node, boot, engines) = (engine.node, engine.boot, engine.order(E::ENGINES));
-    let settings = settings.staggered(node);
+    let proposer = Arc::new(Proposer::new(&engine.options, engine.limits.clone()));
+    let pressure = PressureMonitor::new(node, boot, engine.write_quorum);
     let attempt_timeout = ATTEMPT_TIMEOUT_MARGIN + engine.timing.election_timeout;
     let admin_timeout = attempt_timeout + consensus_api::membership_change::confirmation_timeout(&engine.timing);
     let silence = QuorumSilence::new(engine.timing.clone());
@@ -234,7 +238,7 @@ pub fn start<E: Engine>(config: ReplicaConfig, parts: Parts) -> Result<Replica, 
         transport: transport.clone(),
         pending: pending.clone(),
         shared: shared.clone(),
-        unsynced: Default::default(),
+        pressure,
         silence,
         snapshots,
         consistency: ConsistencyCheck::new(node, (version, shape), (&applied).into()),
@@ -255,6 +259,7 @@ pub fn start<E: Engine>(config: ReplicaConfig, parts: Parts) -> Result<Replica, 
         requests: request_sender,
         digests,
         pending,
+        proposer,
         shared,
         stopped,
     })
@@ -322,6 +327,7 @@ fn start_threads(
         applied,
         membership: shared.applied_membership.clone(),
         counters: shared.counters.clone(),
+        gauges: shared.gauges.clone(),
         watchdog: shared.watchdog.clone(),
         generation: 0,
         tick_interval: None,

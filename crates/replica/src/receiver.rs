@@ -14,6 +14,7 @@ use crate::early_reply::EarlyReplyMessage;
 use crate::history::VersionVector;
 use crate::log_summary::LogSummary;
 use crate::message::ReplicaMessage;
+use crate::pressure::PressureMessage;
 use crate::rollback_check::{GREETING_TAG, Greeting};
 use crate::transfer::TransferMessage;
 use crate::transfer_task::TransferTask;
@@ -33,6 +34,7 @@ pub(crate) enum PeerContent<M> {
     CrashHint,
     AppliedHashes(HashReport),
     EarlyReply(EarlyReplyMessage),
+    Pressure(PressureMessage),
     LogSummary(LogSummary),
     Greeting(Greeting),
     Milestone(u32),
@@ -98,6 +100,9 @@ fn decode<M: serde::de::DeserializeOwned>(
     let message = |stamp, content| Ok(Some(PeerMessage { from: incoming.from, stamp, content }));
     if let Some(reply) = EarlyReplyMessage::decode_tagged(&incoming.payload) {
         return message(None, PeerContent::EarlyReply(reply?));
+    }
+    if let Some(pressure) = PressureMessage::decode_tagged(&incoming.payload) {
+        return message(None, PeerContent::Pressure(pressure?));
     }
     if let [GREETING_TAG, frame @ ..] = &incoming.payload[..] {
         return message(None, PeerContent::Greeting(codec::decode(frame)?));

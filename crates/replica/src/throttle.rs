@@ -1,8 +1,8 @@
 //! Decides how long requests wait for each other, so that they can share an entry or a read barrier.
 //!
 //! A batch starts at once while few batches are in progress. Otherwise it waits for one of them to finish, and collects
-//! requests meanwhile. But it never starts later than [`WAIT_MAX`] after the previous batch. So a slow or lost batch
-//! does not hold up later requests, and over a long round trip a light load does not wait at all.
+//! requests meanwhile. But one batch per [`WAIT_MAX`] may start in any case, and unused starts are saved. So a slow or lost
+//! batch does not hold up later requests, and over a long round trip a light load does not wait at all.
 
 use std::time::Duration;
 
@@ -12,18 +12,16 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// The maximum time between the starts of two batches while requests wait.
 pub const WAIT_MAX: Duration = Duration::from_millis(5);
-
-/// The number of proposals in progress at which further commands wait.
-pub const PROPOSAL_PERMITS: usize = 2;
-/// The maximum difference between the deadlines of commands that share an entry. The earliest deadline counts.
-pub const DEADLINE_SPREAD_MAX: Duration = Duration::from_millis(10);
+/// The number of unused starts that are saved. Random arrivals at half of the rate rarely need more.
+const SAVED_STARTS_MAX: u32 = 8;
 
 /// Paces the batches of one queue.
 pub struct Throttle {
     /// One permit for each batch that may be in progress before further batches wait.
     pub permits: Semaphore,
     permits_max: usize,
-    last_start: Mutex<Instant>,
+    /// When the next batch may start without a permit. Each start delays it, and it lies in the past while starts are saved.
+    next_start: Mutex<Instant>,
 }
 
 /// A batch in progress. Drop it when the batch has finished.
@@ -34,7 +32,7 @@ pub struct Started<'a> {
 impl Throttle {
     /// Creates a throttle that lets this many batches start without a wait.
     pub fn new(permits: usize) -> Throttle {
-        Throttle { permits: Semaphore::new(permits), permits_max: permits, last_start: Mutex::new(Instant::now()) }
+        Throttle { permits: Semaphore::new(permits), permits_max: permits, next_start: Mutex::new(Instant::now()) }
     }
 
     /// Starts a batch if no other batch holds a permit. Otherwise more requests are likely to follow, and a single
@@ -48,7 +46,7 @@ impl Throttle {
 
     /// Waits until a batch may start.
     pub async fn start(&self) -> Started<'_> {
-        let due = *self.last_start.lock() + WAIT_MAX;
+        let due = *self.next_start.lock();
         let permit = match self.permits.try_acquire() {
             Ok(permit) => Some(permit),
             // Even a timer that is due waits for the next millisecond.
@@ -58,8 +56,21 @@ impl Throttle {
         self.started(permit)
     }
 
+    /// Works like [`Throttle::start`]. If other batches are in progress, it then lets the thread poll its sockets, so that
+    /// the requests which have arrived meanwhile join the batch.
+    pub async fn start_with_arrived(&self) -> Started<'_> {
+        if let Some(started) = self.try_start() {
+            return started;
+        }
+        let started = self.start().await;
+        tokio::task::yield_now().await;
+        started
+    }
+
     fn started<'a>(&self, permit: Option<SemaphorePermit<'a>>) -> Started<'a> {
-        *self.last_start.lock() = Instant::now();
+        let (now, mut next_start) = (Instant::now(), self.next_start.lock());
+        let saved = (now - *next_start).min(WAIT_MAX * SAVED_STARTS_MAX);
+        *next_start = now + WAIT_MAX - saved;
         Started { _permit: permit }
     }
 }
@@ -78,5 +89,16 @@ mod tests {
         runtime::time::sleep(WAIT_MAX).await;
         throttle.start().await;
         assert_eq!(began.elapsed(), 2 * WAIT_MAX);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn after_a_quiet_time_a_few_batches_start_at_once() {
+        let throttle = Throttle::new(0);
+        runtime::time::sleep(100 * WAIT_MAX).await;
+        let began = Instant::now();
+        for start in 0..2 * SAVED_STARTS_MAX {
+            throttle.start().await;
+            assert_eq!(began.elapsed(), WAIT_MAX * start.saturating_sub(SAVED_STARTS_MAX));
+        }
     }
 }

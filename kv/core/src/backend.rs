@@ -140,35 +140,12 @@ impl Backend {
     /// the users have changed and nothing was applied.
     pub(crate) async fn propose(
         &self,
-        flow: u64,
         entry: Result<Bytes, CodecError>,
         timeout: Duration,
     ) -> Result<Option<Bytes>, Error> {
-        let applied = self
-            .log
-            .propose_in_flow(flow, entry.map_err(too_large)?, timeout)
-            .await
-            .map_err(|error| self.write_error(error))?;
-        Ok(Some(applied.reply).filter(|reply| *reply != AUTH_CHANGED_REPLY))
-    }
-
-    /// Works like [`Backend::propose`], but may return the leader's reply before this node has applied the entry.
-    pub(crate) async fn propose_with_early_reply(
-        &self,
-        entry: Result<Bytes, CodecError>,
-        timeout: Duration,
-    ) -> Result<Option<Bytes>, Error> {
-        let (entry, since) = (entry.map_err(too_large)?, runtime::time::Instant::now());
-        let applied = self.log.propose_with_early_reply(entry, timeout).await;
+        let applied = self.log.propose(entry.map_err(too_large)?, timeout).await;
         let applied = applied.map_err(|error| self.write_error(error))?;
-        if applied.reply != AUTH_CHANGED_REPLY {
-            return Ok(Some(applied.reply));
-        }
-        if self.log.status().applied_index < applied.index {
-            // The caller checks the permissions again, for which this node needs the new users.
-            self.barrier(Consistency::Linearizable, timeout.saturating_sub(since.elapsed())).await?;
-        }
-        Ok(None)
+        Ok(Some(applied.reply).filter(|reply| *reply != AUTH_CHANGED_REPLY))
     }
 
     /// Converts an error of the state machine, and stops the node if its tables are damaged.
@@ -190,7 +167,7 @@ impl Backend {
     }
 }
 
-fn too_large(error: CodecError) -> Error {
+pub(crate) fn too_large(error: CodecError) -> Error {
     Error::refused(ErrorCode::TooLarge, format!("the request cannot be encoded: {error}; make it smaller"))
 }
 
@@ -213,7 +190,7 @@ mod tests {
     #[tokio::test]
     async fn a_write_that_cannot_be_encoded_was_not_applied() {
         let backend = FakeLog::alone().service().backend.clone();
-        let error = backend.propose(0, Err(CodecError::TooLarge { bytes: 1 }), Duration::ZERO).await.unwrap_err();
+        let error = backend.propose(Err(CodecError::TooLarge { bytes: 1 }), Duration::ZERO).await.unwrap_err();
         assert_eq!(error.code(), ErrorCode::TooLarge);
     }
 }

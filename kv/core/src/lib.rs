@@ -3,7 +3,7 @@
 //! ```text
 //!   HTTP │ native │ etcd's API       decode, call the service, encode
 //!   ─────────────────────────────────────────────────────────────────
-//!   Service ─┬─ write    admission, permissions, batches, retries
+//!   Service ─┬─ write    limits, permissions, entries
 //!            ├─ read     read barriers; memory first, then a thread that may block
 //!            ├─ watch    the feed of changes
 //!            ├─ admin    members, leadership, engines, backups

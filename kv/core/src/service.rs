@@ -103,7 +103,7 @@ impl Service {
         &self.writer
     }
 
-    /// Creates a writer of multi-version commands, which has its own queues.
+    /// Creates a writer of multi-version commands.
     pub fn mvcc_writer(&self) -> MvccWriter {
         MvccWriter::new(self.writer.clone(), &self.memory)
     }

@@ -11,8 +11,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_api::{
     Applied, AppliedMembership, Ballot, ClusterId, Data, EngineInfo, EngineName, EngineSet, EngineStatus, Entry, Era,
-    EventStream, InitialCluster, LogIndex, LogTime, Member, Membership, NodeId, Payload, Permit, ReadMode, Rejection,
-    ReplicaStatus, ReplicatedLog, RequestError, RequestId, Role, StateMachine, StatusPredicate, StoreId, VOID_REPLY,
+    EventStream, InitialCluster, LogIndex, LogTime, Member, Membership, NodeId, Payload, Permit, Pressure, ReadMode,
+    Rejection, ReplicaStatus, ReplicatedLog, RequestError, RequestId, Role, StateMachine, StatusPredicate, StoreId,
+    VOID_REPLY,
 };
 use kv_api::protocol::MembersReply;
 use kv_api::{Batch, EngineCatalog, KvLimits};
@@ -84,6 +85,8 @@ pub struct FakeLog {
     pub is_removed: AtomicBool,
     /// Committed entries that the node applies only before its next write or read barrier.
     pub unapplied: Mutex<Vec<Bytes>>,
+    /// The pressure that the log reports.
+    pub pressure: Mutex<Pressure>,
     /// A lock that blocks proposals while a test holds it.
     pub gate: tokio::sync::Mutex<()>,
 }
@@ -184,6 +187,7 @@ impl FakeLog {
             http_addresses: Mutex::new([(NodeId(2), "two.example:8002".to_owned())].into()),
             is_removed: AtomicBool::new(false),
             unapplied: Mutex::default(),
+            pressure: Mutex::default(),
             gate: tokio::sync::Mutex::default(),
         })
     }
@@ -282,7 +286,10 @@ impl Peers for FakeLog {
 
 /// Returns a local client that uses plain HTTP and has no credentials.
 pub fn anonymous() -> Arc<Principal> {
-    Arc::new(Principal::new(Caller { address: [127, 0, 0, 1].into(), certificate: None, is_encrypted: false }, None))
+    Arc::new(Principal::new(
+        Caller { address: [127, 0, 0, 1].into(), port: 0, certificate: None, is_encrypted: false },
+        None,
+    ))
 }
 
 #[async_trait]
@@ -312,6 +319,10 @@ impl ReplicatedLog for FakeLog {
             Some(applied) => Ok(applied),
             None => self.propose(command, timeout).await,
         }
+    }
+
+    fn pressure(&self) -> Pressure {
+        *self.pressure.lock()
     }
 
     async fn read_barrier(&self, mode: ReadMode, timeout: Duration) -> Result<LogIndex, RequestError> {

@@ -1,8 +1,7 @@
 //! Executes the writes of clients.
 //!
 //! ```text
-//!   a client's requests ─▶ admission ─▶ permissions ─▶ under load: queue ─▶ the log ─▶ replies
-//!   multi-version command ─▶ permissions ─▶ admission ─▶ queue ─▶ a session of the node ─▶ the log
+//!   requests ─▶ checks ─▶ permissions ─▶ the proposer ─▶ entries ─▶ the log ─▶ replies
 //! ```
 //!
 //! An entry records the version of the users that authorized it. If the users change before the entry is applied, the
@@ -10,46 +9,42 @@
 //! the log decide, no matter how far this node lags. The permission to use a lease also depends on the lease's owner
 //! and keys, so such a command names its user, and the state machine checks it.
 
-mod admission;
-mod batcher;
-mod deadline;
+mod checks;
+mod entries;
 mod import;
 mod mvcc;
-mod node_session;
-mod queue;
-mod renewal;
 mod routing;
-mod sharing;
 #[cfg(test)]
 mod tests;
-mod waiter;
+mod urgency;
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use kv_api::{Batch, Command, Replies, Reply, Request, SessionLimit};
-use kv_machine::AuthState;
+use kv_api::{Command, Reply, Request, SessionLimit};
 use parking_lot::Mutex;
 use runtime::time::Instant;
 
 use crate::auth::{ATTEMPTS_MAX, AuditLine, Auth, Need, Permissions, Principal};
 use crate::backend::Backend;
-use crate::error::{AuthError, Error, Unknown};
-use crate::limit::Limit;
+use crate::error::{AuthError, Error};
 use crate::read::Reader;
 use crate::space::SpaceMonitor;
-use queue::ProposalQueue;
+use entries::{Entries, Proposed};
 
-pub use admission::Admitted;
-pub use batcher::{Batcher, WriteBatch};
-pub use deadline::Deadline;
+pub use checks::Checked;
+pub use entries::EntrySize;
 pub use kv_machine::{SESSION_REPLIES_MAX, SESSION_TTL_MS_DEFAULT};
 pub use mvcc::MvccWriter;
+pub use replica::proposer::are_deadlines_close;
 
+/// The flow of the node's own commands.
+const OWN_FLOW: u64 = 0;
 /// A rejected session is logged at most this often.
 const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-type Outcome = Result<Reply, AuthError>;
+type Outcome = Result<Reply, Error>;
 
 /// Serves the writes of all front ends.
 pub struct Writer {
@@ -57,125 +52,93 @@ pub struct Writer {
     auth: Arc<Auth>,
     reader: Arc<Reader>,
     space: Arc<SpaceMonitor>,
-    /// The queue that the clients of HTTP and of the native protocol share.
-    queue: Arc<ProposalQueue>,
+    entries: Arc<Entries>,
     rejection_logged_at: Mutex<Option<Instant>>,
 }
 
 impl Writer {
     pub(crate) fn new(backend: Arc<Backend>, auth: Arc<Auth>, reader: Arc<Reader>, space: Arc<SpaceMonitor>) -> Writer {
-        Writer {
-            backend,
-            auth,
-            reader,
-            space,
-            queue: ProposalQueue::proposing_once(),
-            rejection_logged_at: Mutex::default(),
-        }
+        let entries = Entries::new(backend.clone());
+        Writer { backend, auth, reader, space, entries, rejection_logged_at: Mutex::default() }
     }
 
-    /// Returns the size in bytes up to which requests should share an entry. It shrinks under overload.
-    pub fn batch_bytes_max(&self) -> usize {
-        self.backend.log.batch_bytes_max()
+    /// Checks and executes one request.
+    ///
+    /// # Errors
+    /// The errors of [`Writer::check`] and [`Writer::execute_all`].
+    pub async fn execute(&self, principal: &Principal, request: Request, timeout: Duration) -> Outcome {
+        let request = self.check(principal, request).await?;
+        self.execute_all(principal, vec![request], timeout).await.remove(0)
     }
 
-    /// Proposes the authorized requests as one entry, and returns a reply or a denial for each request, in order. An
-    /// error applies to all requests.
-    async fn submit_to_log(
-        &self,
-        principal: &Principal,
-        requests: Vec<Request>,
-        timeout: Duration,
-    ) -> Result<Vec<Outcome>, Error> {
-        let (since, mut left) = (Instant::now(), timeout);
-        let mut batch = Batch { requests };
+    /// Proposes the authorized requests, and returns a reply or an error for each request, in order.
+    async fn propose(&self, principal: &Principal, mut requests: Vec<Request>, deadline: Instant) -> Vec<Outcome> {
+        let mut outcomes = Vec::with_capacity(requests.len());
+        // The positions of the requests that are proposed again, after the first attempt.
+        let mut positions = Vec::new();
         for _ in 0..ATTEMPTS_MAX {
-            let check_all = |permissions: &Permissions| {
-                batch.requests.iter().try_for_each(|request| permissions.check(Need::Write(request)))
+            let mut earlier_positions = std::mem::take(&mut positions).into_iter();
+            for proposed in self.attempt(principal, std::mem::take(&mut requests), deadline).await {
+                let position = earlier_positions.next().unwrap_or(outcomes.len());
+                let outcome = match proposed {
+                    Proposed::Done(outcome) => outcome,
+                    Proposed::UsersChanged(request) => {
+                        positions.push(position);
+                        requests.push(*request);
+                        Err(AuthError::Changing.into())
+                    }
+                };
+                match outcomes.get_mut(position) {
+                    Some(earlier) => *earlier = outcome,
+                    None => outcomes.push(outcome),
+                }
+            }
+            if requests.is_empty() {
+                break;
+            }
+        }
+        self.log_rejected_sessions(principal, &outcomes);
+        outcomes
+    }
+
+    /// Proposes the requests that the current users authorize, and denies the others.
+    async fn attempt(&self, principal: &Principal, mut requests: Vec<Request>, deadline: Instant) -> Vec<Proposed> {
+        let check_all =
+            |permissions: &Permissions| requests.iter().try_for_each(|request| permissions.check(Need::Write(request)));
+        let (mut permissions, mut denials) = (self.auth.permissions(principal), Vec::new());
+        if check_all(&permissions).is_err() {
+            permissions = match Box::pin(self.auth.permissions_for(principal, &check_all)).await {
+                Ok(permissions) => permissions,
+                Err(error) => return requests.iter().map(|_| Proposed::Done(Err(error.clone().into()))).collect(),
             };
-            let mut permissions = self.auth.permissions(principal);
-            let is_allowed = check_all(&permissions).is_ok();
-            if !is_allowed {
-                permissions = self.auth.permissions_for(principal, &check_all).await?;
-                left = timeout.saturating_sub(since.elapsed());
-            }
-            let audited = prepare_sessions(principal, &permissions, &mut batch);
-            let outcomes = if is_allowed {
-                let replies = self.propose(&permissions.state, &batch, left).await?;
-                replies.map(|replies| replies.into_iter().map(Ok).collect())
-            } else {
-                Box::pin(self.propose_allowed(&permissions, &batch, left)).await?
-            };
-            for (at, mut line) in audited {
-                line.set_outcome(match outcomes.as_ref().map(|outcomes: &Vec<Outcome>| &outcomes[at]) {
-                    Some(Ok(Reply::SessionClosed { .. })) => Ok(()),
-                    Some(Err(denial)) => Err(denial.code()),
-                    _ => Err(AuthError::Changing.code()),
-                });
-            }
-            if let Some(outcomes) = outcomes {
-                self.log_rejected_sessions(principal, &outcomes);
-                return Ok(outcomes);
-            }
-            left = timeout.saturating_sub(since.elapsed());
+            denials.extend(requests.iter().enumerate().filter_map(|(at, it)| Some((at, denial_of(&permissions, it)?))));
         }
-        Err(AuthError::Changing.into())
-    }
-
-    /// Proposes only the authorized requests of the batch. Returns `None` if the users have changed.
-    async fn propose_allowed(
-        &self,
-        permissions: &Permissions,
-        batch: &Batch,
-        timeout: Duration,
-    ) -> Result<Option<Vec<Outcome>>, Error> {
-        let denials: Vec<_> = batch.requests.iter().map(|request| denial_of(permissions, request)).collect();
-        let allowed = batch.requests.iter().zip(&denials).filter(|(_, denial)| denial.is_none());
-        let allowed = Batch { requests: allowed.map(|(request, _)| request.clone()).collect() };
-        let replies = match allowed.requests.len() {
-            0 => Some(Vec::new()),
-            _ => self.propose(&permissions.state, &allowed, timeout).await?,
-        };
-        let Some(mut replies) = replies.map(Vec::into_iter) else { return Ok(None) };
-        Ok(Some(denials.into_iter().filter_map(|denial| denial.or_else(|| replies.next().map(Ok))).collect()))
-    }
-
-    /// Proposes a batch that `users` have authorized. Returns `None` if the users have changed and nothing was applied.
-    async fn propose(&self, users: &AuthState, batch: &Batch, timeout: Duration) -> Result<Option<Vec<Reply>>, Error> {
-        let entry = users.encode_batch(batch);
-        let reply = if renewal::is_urgent(batch) {
-            self.backend.propose_with_early_reply(entry, timeout).await?
-        } else {
-            self.backend.propose(flow_of(batch), entry, timeout).await?
-        };
-        let Some(reply) = reply else { return Ok(None) };
-        let replies = Replies::decode(&reply).map_err(|error| Unknown::InvalidReply(error.to_string()))?.replies;
-        if replies.len() != batch.requests.len() {
-            return Err(Unknown::InvalidReply(format!(
-                "{} replies to {} requests",
-                replies.len(),
-                batch.requests.len()
-            ))
-            .into());
+        let audited = prepare_sessions(principal, &permissions, &mut requests);
+        denials.iter().rev().for_each(|(at, _)| drop(requests.remove(*at)));
+        let flow = flow_of(principal, &permissions);
+        let mut outcomes = self.entries.propose(flow, permissions.state, requests, deadline).await;
+        denials.into_iter().for_each(|(at, denial)| outcomes.insert(at, Proposed::Done(denial)));
+        for (at, mut line) in audited {
+            line.set_outcome(match &outcomes[at] {
+                Proposed::Done(Ok(Reply::SessionClosed { .. })) => Ok(()),
+                Proposed::Done(Err(error)) => Err(error.code()),
+                _ => Err(AuthError::Changing.code()),
+            });
         }
-        replies.iter().filter_map(Limit::of_reply).for_each(Limit::report);
-        Ok(Some(replies))
+        outcomes
     }
 
-    /// Proposes a command of the node itself, without a session and without checks.
-    async fn propose_own(&self, command: Command, timeout: Duration) -> Result<Reply, Error> {
-        let batch = Batch { requests: vec![command.into()] };
-        for _ in 0..ATTEMPTS_MAX {
-            if let Some(mut replies) = self.propose(&self.auth.users(), &batch, timeout).await? {
-                return Ok(replies.remove(0));
-            }
-        }
-        Err(AuthError::Changing.into())
-    }
-
-    /// Proposes a multi-version command of the node itself. The command must be safe to execute twice.
+    /// Proposes a multi-version command of the node itself, without checks.
     pub(crate) async fn propose_own_mvcc(&self, command: kv_api::mvcc::Command) -> Result<kv_api::mvcc::Reply, Error> {
-        node_session::outcome_in(self.propose_own(command.into(), self.backend.settings.request_timeout).await?)
+        let (mut request, deadline) =
+            (Command::from(command).into(), Instant::now() + self.backend.settings.request_timeout);
+        for _ in 0..ATTEMPTS_MAX {
+            match self.entries.propose(OWN_FLOW, self.auth.users(), vec![request], deadline).await.remove(0) {
+                Proposed::Done(outcome) => return mvcc::outcome_in(outcome?),
+                Proposed::UsersChanged(unapplied) => request = *unapplied,
+            }
+        }
+        Err(AuthError::Changing.into())
     }
 
     /// Logs that a client cannot open a session. The operator may never see the response, and another client may have
@@ -203,15 +166,19 @@ fn denial_of(permissions: &Permissions, request: &Request) -> Option<Outcome> {
         // This reply makes the client open a new session, which it needs if it opened its session before its user
         // existed.
         AuthError::ForeignSession if !is_close => Ok(Reply::SessionExpired),
-        denial => Err(denial),
+        denial => Err(denial.into()),
     })
 }
 
 /// Sets the address and the owner of each new session, overriding what the client has sent. Returns an audit line for
-/// each request that closes another user's session, with the request's position in the batch.
-fn prepare_sessions(principal: &Principal, permissions: &Permissions, batch: &mut Batch) -> Vec<(usize, AuditLine)> {
+/// each request that closes another user's session, with the request's position.
+fn prepare_sessions(
+    principal: &Principal,
+    permissions: &Permissions,
+    requests: &mut [Request],
+) -> Vec<(usize, AuditLine)> {
     let mut audited = Vec::new();
-    for (at, request) in batch.requests.iter_mut().enumerate() {
+    for (at, request) in requests.iter_mut().enumerate() {
         match &mut request.command {
             Command::OpenSession { client, nonce, .. } => {
                 (*client, *nonce) = (principal.address(), permissions.session_nonce());
@@ -229,13 +196,9 @@ fn prepare_sessions(principal: &Principal, permissions: &Permissions, batch: &mu
     audited
 }
 
-/// Returns the [flow](consensus_api::ReplicatedLog::propose_in_flow) of a batch. Each session of a client is a flow. So
-/// are all writes in the node's own sessions, and all writes without a session.
-fn flow_of(batch: &Batch) -> u64 {
-    match batch.requests.iter().find_map(|request| request.session) {
-        Some(tag) if tag.session.owner() == kv_api::SessionOwner::Node => u64::MAX,
-        // The cast keeps the position in the log at which the session was opened.
-        Some(tag) => (tag.session.0 >> 64) as u64,
-        None => 0,
-    }
+/// Returns the [flow](replica::proposer::Write::flow) of a client, which is its connection and its user.
+fn flow_of(principal: &Principal, permissions: &Permissions) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (principal.address(), principal.caller().port, permissions.account()).hash(&mut hasher);
+    hasher.finish()
 }

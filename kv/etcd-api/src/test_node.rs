@@ -34,7 +34,7 @@ impl TestNode {
         let store = Store::start(log.service());
         let certificate = Some(CertificateName::client("ada", "test").unwrap().into());
         let principal =
-            Principal::new(Caller { address: [127, 0, 0, 1].into(), certificate, is_encrypted: true }, None);
+            Principal::new(Caller { address: [127, 0, 0, 1].into(), port: 0, certificate, is_encrypted: true }, None);
         let node = TestNode { log, client: Arc::new(Client { store: store.clone(), principal }), store };
         node.apply(Command::Publish { node: NodeId(1), client_url: None }).unwrap();
         node

@@ -13,12 +13,13 @@ use consensus_api::{
 };
 use node_metrics::Format;
 use replica::Replica;
+use replica::proposer::Proposer;
 use runtime::time::{Instant, timeout_at};
 use tokio::sync::OnceCell;
 
 use super::error::StopError;
 use super::link::LinkObserver;
-use super::proposer::Proposer;
+use super::propose::NodeSession;
 use super::settings::Settings;
 use super::supervisor::Outcome;
 use super::watch::with_fencing_token;
@@ -51,7 +52,8 @@ pub(super) struct Shared {
     pub(super) cluster: InitialCluster,
     /// The index after which this cluster has continued a backup, or zero.
     pub(super) restored_at: u64,
-    pub(super) proposer: Proposer,
+    pub(super) proposer: Proposer<Shared>,
+    pub(super) session: NodeSession,
     pub(super) link: LinkObserver,
     pub(super) tables: Weak<dyn Tables>,
     pub(super) snapshots: Weak<FullSnapshots>,
@@ -98,7 +100,7 @@ impl<M: Machine> Node<M> {
         };
         let locked = timeout_at(deadline, self.reader.lock()).await.map_err(lags)?;
         let machine = self.shared.explain(locked).await?;
-        let tables = || Some(self.shared.proposer.progress.empty_ranges.over(self.shared.tables.upgrade()?));
+        let tables = || Some(self.shared.session.progress.empty_ranges.over(self.shared.tables.upgrade()?));
         let result = machine.with_state(tables, read);
         result.map_err(|error| RequestError::Stopped { reason: error.to_string() })
     }

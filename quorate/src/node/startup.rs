@@ -7,14 +7,15 @@ use consensus_api::{
     StoreOwner, Tables,
 };
 use replica::ReplicaConfig;
+use replica::proposer::Proposer;
+use runtime::task::Handle;
 
 use super::error::StartError;
 use super::founders::Responder;
 use super::handle::{Node, Shared};
 use super::join::{JoinRequest, JoinTicket};
 use super::link::Link;
-use super::proposal_queue;
-use super::proposer::Proposer;
+use super::propose::NodeSession;
 use super::settings::Settings;
 use super::store::{SupervisedStore, known_peers, on_disk};
 use super::supervisor;
@@ -267,7 +268,8 @@ impl<S: SupervisedStore> Ready<S> {
             tables: store.tables(),
             demand: progress.demand.clone(),
         });
-        let (proposer, queue) = Proposer::new(engine.boot, progress);
+        let proposer = Proposer::new(&engine.options, engine.limits.clone()).running_on(Handle::current());
+        let session = NodeSession::new(engine.boot, progress);
         link.set_cluster(cluster, &founders);
         let snapshots = settings.snapshots.clone();
         let config = ReplicaConfig { engine, founders, requests_max: REQUESTS_MAX, snapshots };
@@ -287,12 +289,11 @@ impl<S: SupervisedStore> Ready<S> {
             outcome: supervisor::spawn(&settings, replica.clone(), store, link),
             socket_closed: Default::default(),
             proposer,
+            session,
             replica,
             settings,
             tables,
         };
-        let shared = Arc::new(shared);
-        runtime::spawn(proposal_queue::run(Arc::downgrade(&shared), queue));
-        Ok(Node { shared, reader })
+        Ok(Node { shared: Arc::new(shared), reader })
     }
 }

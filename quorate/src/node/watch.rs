@@ -97,7 +97,7 @@ impl<M> Node<M> {
 
 impl Shared {
     pub(super) fn version_in(&self, status: &ReplicaStatus) -> u32 {
-        status.members_version.max(self.proposer.progress.version())
+        status.members_version.max(self.session.progress.version())
     }
 
     pub(super) async fn wait_for_version(&self, version: u32) -> Result<(), RequestError> {

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 use consensus_api::Lane;
-use replica::testing::{BulkMessage, EarlyReply};
+use replica::testing::{BulkMessage, EarlyReply, QueueMessage};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use transport_quic::HandshakeRejection;
@@ -24,6 +24,7 @@ pub static PEER_PROTOCOL: Target = Target {
         Format { run: read_stream, seeds: frame_streams, memory_bytes_max: DECODING_BYTES_MAX },
         Format::of::<BulkMessage>(),
         Format::of::<EarlyReply>(),
+        Format::of::<QueueMessage>(),
     ],
 };
 

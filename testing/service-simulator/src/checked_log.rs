@@ -7,8 +7,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_api::{
-    Applied, AppliedMembership, EngineName, Era, EventStream, LogIndex, Membership, NodeId, Permit, ReadMode,
-    ReplicaStatus, ReplicatedLog, RequestError, StatusPredicate,
+    Applied, AppliedMembership, EngineName, Era, EventStream, LogIndex, Membership, NodeId, Permit, Pressure, Queue,
+    ReadMode, Rejection, ReplicaStatus, ReplicatedLog, RequestError, StatusPredicate,
 };
 use replica::Replica;
 
@@ -18,16 +18,20 @@ pub(crate) struct CheckedLog {
     pub(crate) observed: Arc<AtomicU64>,
 }
 
+impl CheckedLog {
+    fn observe(&self, applied: &Applied) {
+        self.observed.fetch_max(applied.index.0, Ordering::Relaxed);
+    }
+}
+
 #[async_trait]
 impl ReplicatedLog for CheckedLog {
     async fn propose(&self, command: Bytes, timeout: Duration) -> Result<Applied, RequestError> {
-        self.propose_in_flow(0, command, timeout).await
+        self.replica.propose(command, timeout).await.inspect(|applied| self.observe(applied))
     }
 
-    async fn propose_in_flow(&self, flow: u64, command: Bytes, timeout: Duration) -> Result<Applied, RequestError> {
-        let applied = self.replica.propose_in_flow(flow, command, timeout).await?;
-        self.observed.fetch_max(applied.index.0, Ordering::Relaxed);
-        Ok(applied)
+    async fn append(&self, command: Bytes, timeout: Duration) -> Result<Applied, RequestError> {
+        self.replica.append(command, timeout).await.inspect(|applied| self.observe(applied))
     }
 
     async fn read_barrier(&self, mode: ReadMode, timeout: Duration) -> Result<LogIndex, RequestError> {
@@ -42,8 +46,12 @@ impl ReplicatedLog for CheckedLog {
         self.replica.propose_with_early_reply(command, timeout).await
     }
 
-    fn batch_bytes_max(&self) -> usize {
-        self.replica.batch_bytes_max()
+    fn pressure(&self) -> Pressure {
+        self.replica.pressure()
+    }
+
+    fn refuse(&self, queue: Queue, waited: Duration) -> Rejection {
+        self.replica.refuse(queue, waited)
     }
 
     fn status(&self) -> ReplicaStatus {

@@ -55,6 +55,8 @@ struct State {
     /// Each connection with the host that has accepted it.
     connections: Vec<(IpAddr, Weak<Mutex<Connection>>)>,
     balanced: usize,
+    /// The source port of the last connection, by which a node tells the connections of a host apart.
+    last_port: u16,
 }
 
 impl State {
@@ -153,8 +155,12 @@ impl Host {
         } else if self.is_outside || state.vanished.contains(&dialed.ip()) {
             return None;
         }
-        let (client, server) =
-            Stream::pair([SocketAddr::new(from, 0), dialed], state.delay_to(to.ip()), self.requests.clone());
+        state.last_port = state.last_port.wrapping_add(1);
+        let (client, server) = Stream::pair(
+            [SocketAddr::new(from, state.last_port), dialed],
+            state.delay_to(to.ip()),
+            self.requests.clone(),
+        );
         state.connections.push((to.ip(), client.connection()));
         let is_accepted = state.listeners.get(&to).is_some_and(|listener| listener.send(server).is_ok());
         Some(if is_accepted { Ok(client) } else { Err(ErrorKind::ConnectionRefused.into()) })

@@ -64,10 +64,6 @@ impl LocalReads {
         LocalReadsState { clock: self.clock.state(), served: self.served, fallbacks: self.fallbacks }
     }
 
-    pub(super) fn hold_time(&self) -> Duration {
-        self.settings.hold
-    }
-
     pub(super) fn deadline(&self) -> MonoTime {
         let next_late = self.batches.get(self.late).map_or(MonoTime::NEVER, |batch| batch.late_at);
         self.hold.deadline(&self.clock).min(self.reports_at).min(next_late)

@@ -33,7 +33,9 @@ use self::deferred::DeferredCommands;
 use self::direct_acks::DirectAcks;
 use self::hedged::HedgedCommands;
 use self::kept_commands::KeptCommands;
-use self::leadership::{ApplyWait, CommitWait, Measurements, Placement, QuorumProbe, SlowLeader, Suspicion, Transfers};
+use self::leadership::{
+    ApplyWait, CommitWait, Measurements, Placement, QuorumProbe, SlowLeader, Suspicion, Transfers,
+};
 pub use self::leadership::{CRASH_HINTS, REPLACE_SLOW_LEADER, SLOW_DISK_HANDOVER};
 use self::local_reads::LocalReads;
 use self::reads::ReadBatches;
@@ -48,6 +50,9 @@ use crate::probe::{Probe, Reports};
 
 /// The options that every protocol has.
 const SHARED_OPTIONS: &[EngineOption] = &[
+    consensus_api::ADMISSION,
+    consensus_api::SHARED_ENTRIES,
+    consensus_api::MESSAGE_BYTES_MAX,
     consensus_api::UNCOMMITTED_ENTRIES_MAX,
     consensus_api::INFLIGHT_MESSAGES_MAX,
     SLOW_DISK_HANDOVER,
@@ -289,10 +294,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
     }
 
     fn diagnostics(&self) -> Diagnostics {
-        let (local, mut diagnostics) = (self.local_reads.as_ref(), self.describe_placement());
-        let hold = local.map(|local| local.hold_time()).unwrap_or_default();
-        diagnostics.proposal_delay = diagnostics.proposal_delay.map(|delay| delay + hold);
-        Diagnostics { local_reads: local.map(|local| local.state()), ..diagnostics }
+        Diagnostics { local_reads: self.local_reads.as_ref().map(|local| local.state()), ..self.describe_placement() }
     }
 
     fn needs_wall_clock(&self) -> bool {

@@ -69,6 +69,7 @@ impl<E: Engine> Driver<E> {
             }
             PeerContent::SnapshotOffer(_) => {}
             PeerContent::EarlyReply(message) => self.on_early_reply(from, message),
+            PeerContent::Pressure(message) => self.pressure.on_message(from, message, clock::now()),
             PeerContent::LogSummary(summary) => {
                 let membership = self.shared.status.borrow().engine.membership.clone();
                 self.shared.counters.peer_logs.add(from, summary, &membership, clock::now());

@@ -127,7 +127,10 @@ impl<E: Engine> Driver<E> {
         // Followers that keep up get the same message, which is encoded once. Shared entries compare by address.
         for same in messages.chunk_by(|one, next| one.message == next.message) {
             match codec::encode(&(&stamp, &same[0].message)) {
-                Ok(payload) => same.iter().for_each(|copy| self.transport.send(copy.to, copy.lane, payload.clone())),
+                Ok(payload) => same.iter().for_each(|copy| {
+                    self.transport.send(copy.to, copy.lane, payload.clone());
+                    self.pressure.on_sent(&*self.transport, copy.to, copy.lane, payload.len(), self.stepped_at);
+                }),
                 Err(error) => tracing::error!(to = same[0].to.0, %error, "message not encoded"),
             }
         }

@@ -12,7 +12,7 @@ use crate::handle::{RETRY_PAUSE, Replica, millis};
 use crate::pending::{Awaits, Response};
 
 impl Replica {
-    /// Transfers leadership to the most up-to-date other voter, so that the cluster need not wait for an election
+    /// Transfers leadership to the best successor, so that the cluster need not wait for an election
     /// timeout after a shutdown. Does nothing unless this node leads and another voter exists. A failure is only
     /// logged.
     pub async fn transfer_before_shutdown(&self, timeout: Duration) {

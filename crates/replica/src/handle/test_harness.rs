@@ -17,6 +17,7 @@ use crate::driver::{Request, SharedStatus, StatusSnapshot};
 use crate::error::FatalError;
 use crate::handle::Replica;
 use crate::pending::{Pending, Response};
+use crate::proposer::Proposer;
 
 /// No passing test waits this long.
 pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -79,6 +80,7 @@ impl Harness {
             requests,
             digests: runtime::worker::sync_channel(1).0,
             pending: Arc::new(Pending::new(NodeId(1), 1, 64)),
+            proposer: Arc::new(Proposer::new(&Default::default(), Default::default())),
             shared: SharedStatus::new(status, role),
             stopped: stops,
         };

@@ -3,23 +3,21 @@
 
 use std::time::Duration;
 
-use consensus_api::{LogIndex, MonoTime, NodeId, Record};
+use consensus_api::{LogIndex, Membership, MonoTime, NodeId, Record};
 
 use crate::transfer::{LogGrowth, TransferSettings};
 
 /// The first pause after a failure. It doubles each time, up to [`PAUSE_MAX`].
 const PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// The number of different intervals between snapshots. It is a prime, so that ids such as 10, 20 and 30 differ too.
-const STAGGER_STEPS: u64 = 11;
-/// The difference between two neighbouring intervals, in thousandths.
-const STAGGER_PER_MILLE: u64 = 20;
+/// The members' intervals between snapshots are spread over this many thousandths of the configured interval.
+const STAGGER_PER_MILLE: u64 = 200;
 
 /// When to take snapshots, how much log to keep behind them, and how to transfer them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SnapshotSettings {
-    /// Take a snapshot after this many entries. Each node takes it up to a fifth earlier, depending on its id, so that the
+    /// Take a snapshot after this many entries. Each node takes it up to a fifth earlier, depending on its rank among the members, so that the
     /// nodes of a cluster are not busy at the same time. The same applies to `bytes`.
     pub entries: u64,
     /// Take a snapshot after this many bytes of entries, even if `entries` is not reached.
@@ -55,17 +53,6 @@ impl SnapshotSettings {
     pub fn on_demand() -> SnapshotSettings {
         SnapshotSettings { entries: u64::MAX, bytes: u64::MAX, ..SnapshotSettings::default() }
     }
-
-    /// Returns the settings of one node, whose intervals differ from those of the other nodes. A fixed offset would not
-    /// last: a backup of every node would align their snapshots for good.
-    pub(crate) fn staggered(self, node: NodeId) -> SnapshotSettings {
-        let shorten = |interval: u64| match interval {
-            // This value means that there is no limit.
-            u64::MAX => u64::MAX,
-            _ => interval - interval / 1000 * STAGGER_PER_MILLE * (node.0 % STAGGER_STEPS),
-        };
-        SnapshotSettings { entries: shorten(self.entries), bytes: shorten(self.bytes), ..self }
-    }
 }
 
 /// Returns the index up to which the log may be trimmed. The log keeps `tail_entries` entries before the newest
@@ -87,6 +74,8 @@ pub fn trim_target(
 pub struct SnapshotPolicy {
     entries_max: u64,
     bytes_max: u64,
+    /// By how much this node shortens both intervals.
+    early_per_mille: u64,
     last: LogIndex,
     through: LogIndex,
     bytes: u64,
@@ -104,6 +93,7 @@ impl SnapshotPolicy {
         SnapshotPolicy {
             entries_max: settings.entries,
             bytes_max: settings.bytes,
+            early_per_mille: 0,
             last,
             through: applied,
             bytes: 0,
@@ -112,6 +102,17 @@ impl SnapshotPolicy {
             failures: 0,
             not_before: MonoTime::default(),
         }
+    }
+
+    /// Gives this node intervals that differ from those of the other members. A fixed offset would not last: a backup of
+    /// every node would align their snapshots for good.
+    pub(crate) fn stagger(&mut self, node: NodeId, membership: &Membership) {
+        let rank = membership.members.range(..node).count();
+        self.early_per_mille = STAGGER_PER_MILLE * rank as u64 / membership.members.len().max(1) as u64;
+    }
+
+    fn staggered(&self, interval: u64) -> u64 {
+        interval - interval / 1000 * self.early_per_mille
     }
 
     /// Returns the last index that the newest snapshot covers.
@@ -145,7 +146,7 @@ impl SnapshotPolicy {
         let is_due = self.in_progress.is_none()
             && now >= self.not_before
             && entries > 0
-            && (entries >= self.entries_max || self.bytes >= self.bytes_max);
+            && (entries >= self.staggered(self.entries_max) || self.bytes >= self.staggered(self.bytes_max));
         if is_due {
             self.in_progress = Some(self.bytes);
         }
@@ -215,20 +216,14 @@ mod tests {
 
     #[test]
     fn the_nodes_of_a_cluster_take_their_snapshots_at_different_indexes_and_never_late() {
-        let given = SnapshotSettings::default();
-        for ids in [[1, 2, 3, 4, 5], [10, 20, 30, 40, 50], [101, 201, 301, 401, 501]] {
-            let mut all = ids.map(|id| given.clone().staggered(NodeId(id)));
-            all.sort_by_key(|settings| settings.entries);
-            assert!(all.windows(2).all(|two| two[0].entries + 2000 <= two[1].entries), "{all:?}");
-            assert!(all.windows(2).all(|two| two[0].bytes + (5 << 20) <= two[1].bytes), "{all:?}");
-            assert!(all[0].entries >= 80_000 && all[4].entries <= given.entries && all[4].bytes <= given.bytes);
+        for ids in [[1, 2, 3], [10, 20, 30], [1, 12, 23]] {
+            let first_due = |id| {
+                let mut policy = SnapshotPolicy::new(&SnapshotSettings::default(), LogIndex::ZERO, LogIndex(u64::MAX));
+                policy.stagger(NodeId(id), &crate::handle::test_harness::members(0, &ids, &[]));
+                (1..).find(|applied| policy.is_due(NOW, LogIndex(*applied)))
+            };
+            assert_eq!(ids.map(first_due), [100_000, 93_400, 86_700].map(Some));
         }
-    }
-
-    #[test]
-    fn staggering_gives_no_limit_to_snapshots_on_demand() {
-        let settings = SnapshotSettings::on_demand().staggered(NodeId(1));
-        assert_eq!((settings.entries, settings.bytes), (u64::MAX, u64::MAX));
     }
 
     #[test]

@@ -9,6 +9,8 @@ use transport_quic::CertificateHolder;
 pub struct Caller {
     /// The client's address. An IPv4-mapped IPv6 address is converted to IPv4.
     pub address: IpAddr,
+    /// The client's port, which tells the connections of one address apart.
+    pub port: u16,
     /// The holder of the client's certificate, if TLS has verified a certificate that names no other cluster.
     pub certificate: Option<CertificateHolder>,
     /// Whether the connection uses TLS. Plain HTTP is served only on loopback or with `--insecure`.

@@ -126,7 +126,7 @@ impl Auth {
             if !(relies_on_root && root.is_some_and(|root| root.password.is_some())) {
                 check_lock_out(principal, &state, change)?;
             }
-            if self.backend.propose(0, entry, left()).await?.is_some() {
+            if self.backend.propose(entry, left()).await?.is_some() {
                 if needs_members {
                     self.wait_for_members(state.version + 1, left()).await?;
                 }

@@ -64,7 +64,8 @@ impl TlsPolicy {
     /// Waits for the first byte, and performs the TLS handshake if that byte starts one. Returns `None` if the
     /// connection is closed or rejected. The caller sets a timeout.
     pub(super) async fn accept(&self, mut stream: Metered) -> Option<Opened> {
-        let address = stream.socket.peer_addr().ok()?.ip().to_canonical();
+        let peer = stream.socket.peer_addr().ok()?;
+        let (address, port) = (peer.ip().to_canonical(), peer.port());
         let mut first = [0];
         stream.socket.peek(&mut first).await.ok().filter(|read| *read == 1)?;
         let certificates = match &self.certificates {
@@ -75,7 +76,7 @@ impl TlsPolicy {
                 return None;
             }
             _ => {
-                let caller = Caller { address, certificate: None, is_encrypted: false };
+                let caller = Caller { address, port, certificate: None, is_encrypted: false };
                 return Some(Opened { stream: Box::new(stream), caller, alpn: Vec::new(), distrust: None });
             }
         };
@@ -93,7 +94,7 @@ impl TlsPolicy {
                 let verified = chain.and_then(<[_]>::first);
                 let certificate = verified.and_then(|der| loaded.node.holder_of(der, &certificates.member_addresses()));
                 let alpn = stream.get_ref().1.alpn_protocol().unwrap_or_default().to_vec();
-                let caller = Caller { address, certificate, is_encrypted: true };
+                let caller = Caller { address, port, certificate, is_encrypted: true };
                 Some(Opened { stream: Box::new(stream), caller, alpn, distrust })
             }
             Err((error, mut stream)) => {

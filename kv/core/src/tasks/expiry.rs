@@ -26,7 +26,8 @@ pub(crate) async fn run(backend: &Backend) {
 
 /// Proposes the entry, which bypasses admission as renewals do. Returns the entry once it is applied or may be proposed again.
 async fn propose(backend: &Backend, expiry: Expiry) -> Expiry {
-    if let Err(error) = backend.propose_with_early_reply(expiry.encode(), backend.settings.request_timeout).await {
+    let Ok(entry) = expiry.encode() else { unreachable!("an expiry names a bounded number of owners") };
+    if let Err(error) = backend.log.propose_with_early_reply(entry, backend.settings.request_timeout).await {
         tracing::debug!(%error, "cannot expire sessions and leases; retrying");
         sleep(EXPIRY_POLL_INTERVAL).await;
     }

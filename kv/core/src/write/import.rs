@@ -35,7 +35,7 @@ impl Writer {
             if matches!(request.step, ImportStep::Add { .. } | ImportStep::Finish { .. }) {
                 self.check_import_space(request, timeout).await?;
             }
-            if let Some(reply) = self.backend.propose(0, permissions.state.encode_import(request), timeout).await? {
+            if let Some(reply) = self.backend.propose(permissions.state.encode_import(request), timeout).await? {
                 let reply: Result<ImportReply, ImportError> =
                     codec::decode(&reply).map_err(|error| Unknown::InvalidReply(error.to_string()))?;
                 return reply.map_err(refused);

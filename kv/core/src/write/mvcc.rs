@@ -1,35 +1,35 @@
 //! Executes the multi-version commands of etcd's API, whose clients have no sessions.
+//!
+//! The replica keeps a command through changes of leader, and lets only its first copy take effect. So the outcome is unknown
+//! only after the timeout, or if a snapshot replaces the command's entry at this node.
 
 use std::sync::Arc;
 
-use consensus_api::Rejection;
-use kv_api::mvcc::{Command, LeaseCommand, Op, Reply, Txn};
+use consensus_api::{Rejection, RequestError};
+use kv_api::mvcc::{self, Command, LeaseCommand, Op, Reply, Txn};
 use runtime::time::Instant;
 
-use super::Writer;
-use super::node_session::outcome_in;
-use super::queue::ProposalQueue;
-use super::waiter::Response;
+use super::entries::Proposed;
+use super::{Writer, flow_of};
 use crate::auth::{ATTEMPTS_MAX, Need, Permissions, Principal};
-use crate::error::{AuthError, Error};
+use crate::error::{AuthError, Error, Unknown};
 use crate::memory::{Memory, MemoryPool};
 
 /// The memory charged for a queued write in addition to its command, so that the pool also bounds the length of the
 /// queue.
 const WRITE_BYTES: usize = 512;
 
-/// Executes multi-version commands in batches. Each command is executed at most once.
+/// Executes multi-version commands. Each command but a renewal is executed at most once.
 pub struct MvccWriter {
     writer: Arc<Writer>,
-    writes: (Arc<ProposalQueue>, MemoryPool),
-    /// Lease renewals have their own queue. Otherwise leases would expire behind a backlog of writes.
-    renewals: (Arc<ProposalQueue>, MemoryPool),
+    write_memory: MemoryPool,
+    /// Lease renewals have their own memory. Otherwise leases would expire behind a backlog of writes.
+    renewal_memory: MemoryPool,
 }
 
 impl MvccWriter {
     pub(crate) fn new(writer: Arc<Writer>, memory: &Memory) -> MvccWriter {
-        let writes = (ProposalQueue::with_retries(), memory.writes.clone());
-        MvccWriter { writer, writes, renewals: (ProposalQueue::with_retries(), memory.renewals.clone()) }
+        MvccWriter { writer, write_memory: memory.writes.clone(), renewal_memory: memory.renewals.clone() }
     }
 
     /// Checks the limits and the permissions, and executes the command. A compaction is written to the audit log.
@@ -52,7 +52,7 @@ impl MvccWriter {
     }
 
     /// Executes an operation as the node itself, without checks, to undo a write of a client that has since lost its
-    /// permissions. The operation must be safe to execute twice.
+    /// permissions.
     ///
     /// # Errors
     /// [`Error::Mvcc`] if the state machine rejects the operation, or the error of the log.
@@ -79,18 +79,22 @@ impl MvccWriter {
     async fn submit(&self, principal: &Principal, command: &Command) -> Result<Reply, Error> {
         let writer = &self.writer;
         let is_renewal = matches!(command, Command::Lease(LeaseCommand::Renew { .. }));
-        let (queue, memory) = if is_renewal { &self.renewals } else { &self.writes };
+        let memory = if is_renewal { &self.renewal_memory } else { &self.write_memory };
+        let deadline = Instant::now() + crate::deadline::limit(writer.backend.settings.request_timeout);
         for _ in 0..ATTEMPTS_MAX {
             let check = |permissions: &Permissions| permissions.check(Need::Mvcc(command));
             let permissions = writer.auth.permissions_for(principal, &check).await?;
             check(&permissions)?;
-            let admitted = writer.admit_mvcc(permissions.name_user(command.clone())).await?;
-            let bytes = WRITE_BYTES + admitted.command().bytes();
-            let memory = memory.for_account(permissions.account()).try_reserve(bytes)?;
-            let deadline = Instant::now() + crate::deadline::limit(writer.backend.settings.request_timeout);
-            match queue.write(writer, admitted, permissions.state, deadline, Some(memory)).await {
-                Response::Done(outcome) => return outcome_in(outcome?),
-                Response::NotExecuted => {}
+            let request = writer.check_mvcc(permissions.name_user(command.clone())).await?.into_request();
+            let _memory =
+                memory.for_account(permissions.account()).try_reserve(WRITE_BYTES + request.command.bytes())?;
+            let flow = flow_of(principal, &permissions);
+            match writer.entries.propose(flow, permissions.state, vec![request], deadline).await.remove(0) {
+                // A change of leader ends the wait for the leader's reply, and a second renewal does no harm.
+                Proposed::Done(Err(Error::Unknown(Unknown::Log(RequestError::Unknown { .. }))))
+                    if is_renewal && Instant::now() < deadline => {}
+                Proposed::Done(outcome) => return outcome_in(outcome?),
+                Proposed::UsersChanged(_) => {}
             }
         }
         Err(AuthError::Changing.into())
@@ -105,5 +109,14 @@ impl MvccWriter {
         }
         line.set_outcome(outcome.as_ref().map(drop).map_err(Error::code));
         outcome
+    }
+}
+
+/// Returns the outcome in the state machine's reply to a multi-version command.
+pub(super) fn outcome_in(reply: kv_api::Reply) -> Result<Reply, Error> {
+    match reply {
+        kv_api::Reply::Mvcc(outcome) => Ok((*outcome)?),
+        kv_api::Reply::TooLarge { what, found, limit } => Err(mvcc::Rejection::TooLarge { what, found, limit }.into()),
+        reply => Err(Unknown::InvalidReply(format!("{reply:?}")).into()),
     }
 }

@@ -1,9 +1,9 @@
-//! Decides which admitted requests go through the log.
+//! Decides which checked requests go through the log.
 //!
 //! A read-only transaction is executed at this node alone, so that a user who may only read causes no work on the other
 //! replicas, and no session keeps its reply. A repeated copy therefore reads again. In a session, a keep-alive takes
 //! its place in the entry: it renews the session and acknowledges replies. It cannot serve as the read barrier, because
-//! its reply may [come from the leader](super::renewal) while this node lags.
+//! its reply may [come from the leader](super::urgency) while this node lags.
 //!
 //! A write that lacks space goes through the log only if it is a duplicate.
 
@@ -13,7 +13,7 @@ use kv_api::protocol::Consistency;
 use kv_api::{Command, Reply, Request, SessionTag, Txn};
 use runtime::time::Instant;
 
-use super::{Admitted, Writer};
+use super::{Checked, Outcome, Writer};
 use crate::auth::Principal;
 use crate::error::{Error, NoSpace};
 
@@ -27,37 +27,30 @@ enum Route {
 }
 
 impl Writer {
-    /// Executes the authorized requests, and returns a reply or an error for each request, in order. The writes share
-    /// one entry; use a [`Batcher`](super::Batcher) to decide how many requests fit into it. Read-only transactions are
-    /// executed after that entry. A request that gets an error of its own was not applied.
+    /// Executes concurrent requests of one client, and returns a reply or an error for each request, in order. The writes may
+    /// share entries with those of other clients. Read-only transactions are executed after the writes.
     ///
-    /// # Errors
-    /// The error of the log or of the read barrier, or [`Error::Auth`] if the permissions cannot be determined. The
-    /// error applies to all requests. After [`Error::Unknown`], the requests may have been applied.
-    pub async fn submit(
-        &self,
-        principal: &Principal,
-        requests: Vec<Admitted>,
-        timeout: Duration,
-    ) -> Result<Vec<Result<Reply, Error>>, Error> {
+    /// An error is that of the log or of the read barrier, [`Error::Auth`], [`Error::NoSpace`], or [`Error::Busy`] under
+    /// overload. After [`Error::Unknown`], the request may have been applied.
+    pub async fn execute_all(&self, principal: &Principal, requests: Vec<Checked>, timeout: Duration) -> Vec<Outcome> {
+        let deadline = Instant::now() + timeout;
         if requests.iter().any(is_routed) {
+            let count = requests.len();
             // Box this future, to keep the futures of other writes small.
-            return Box::pin(self.submit_routed(principal, requests, timeout)).await;
+            let outcomes = Box::pin(self.execute_routed(principal, requests, deadline)).await;
+            return outcomes.unwrap_or_else(|error| vec![Err(error); count]);
         }
-        let requests: Vec<Request> = requests.into_iter().map(Admitted::into_request).collect();
-        let outcomes = self.submit_to_log(principal, requests, timeout).await?;
-        Ok(outcomes.into_iter().map(|outcome| outcome.map_err(Error::from)).collect())
+        self.propose(principal, requests.into_iter().map(Checked::into_request).collect(), deadline).await
     }
 
-    async fn submit_routed(
+    async fn execute_routed(
         &self,
         principal: &Principal,
-        requests: Vec<Admitted>,
-        timeout: Duration,
-    ) -> Result<Vec<Result<Reply, Error>>, Error> {
-        let since = Instant::now();
-        if requests.iter().any(Admitted::lacks_space) {
-            self.reader.barrier(Consistency::Linearizable, timeout).await?;
+        requests: Vec<Checked>,
+        deadline: Instant,
+    ) -> Result<Vec<Outcome>, Error> {
+        if requests.iter().any(Checked::lacks_space) {
+            self.reader.barrier(Consistency::Linearizable, deadline - Instant::now()).await?;
         }
         let (mut routes, mut logged) = (Vec::with_capacity(requests.len()), Vec::new());
         for request in requests {
@@ -69,15 +62,12 @@ impl Writer {
             routes.push(route);
             logged.extend(request);
         }
-        let left = timeout.saturating_sub(since.elapsed());
+        let left = deadline - Instant::now();
         let has_reads = routes.iter().any(|route| matches!(route, Route::Read(_) | Route::ReadInSession(_)));
-        let (outcomes, barrier) = tokio::join!(
-            async move {
-                if logged.is_empty() { Ok(Vec::new()) } else { self.submit_to_log(principal, logged, left).await }
-            },
-            async { if has_reads { self.reader.barrier(Consistency::Linearizable, left).await } else { Ok(()) } },
-        );
-        let (mut outcomes, mut replies) = (outcomes?.into_iter(), Vec::with_capacity(routes.len()));
+        let (outcomes, barrier) = tokio::join!(self.propose(principal, logged, deadline), async {
+            if has_reads { self.reader.barrier(Consistency::Linearizable, left).await } else { Ok(()) }
+        },);
+        let (mut outcomes, mut replies) = (outcomes.into_iter(), Vec::with_capacity(routes.len()));
         for route in routes {
             let outcome = if matches!(route, Route::Log | Route::ReadInSession(_)) { outcomes.next() } else { None };
             let reply = match (route, outcome) {
@@ -88,7 +78,7 @@ impl Writer {
                     }
                 }
                 (Route::Rejected(reason), _) => Err(reason.into()),
-                (_, Some(outcome)) => outcome.map_err(Error::from),
+                (_, Some(outcome)) => outcome,
                 (_, None) => unreachable!("a proposed request has no outcome"),
             };
             replies.push(reply);
@@ -98,7 +88,7 @@ impl Writer {
 }
 
 /// Returns whether the request may take another route than [`Route::Log`].
-fn is_routed(request: &Admitted) -> bool {
+fn is_routed(request: &Checked) -> bool {
     request.lacks_space() || request.command().is_read_only()
 }
 

@@ -1,11 +1,12 @@
-//! Tests admission and batching.
+//! Tests the checks and the routes of requests.
 
 #![allow(clippy::unwrap_used)]
 
 use consensus_api::Data;
 use kv_api::mvcc::{self, LeaseCommand, LeaseId, Op};
 use kv_api::{
-    BATCH_RESULT_BYTES_MAX, BATCH_WRITTEN_BYTES_MAX, Expect, Operation, SessionTag, TXN_RESULT_BYTES_MAX, Txn,
+    BATCH_RESULT_BYTES_MAX, BATCH_WRITTEN_BYTES_MAX, Batch, Expect, Operation, Replies, SessionTag,
+    TXN_RESULT_BYTES_MAX, Txn,
 };
 use kv_machine::AuthChange;
 
@@ -36,10 +37,10 @@ async fn with_old_key(log: &Arc<FakeLog>) -> Arc<Service> {
     service
 }
 
-async fn admission_of(service: &Service, command: Command) -> Result<(), Error> {
+async fn check_of(service: &Service, command: Command) -> Result<(), Error> {
     match command {
-        Command::Mvcc(command) => service.write().admit_mvcc(*command).await.map(drop),
-        command => service.write().admit(&anonymous(), command.into()).await.map(drop),
+        Command::Mvcc(command) => service.write().check_mvcc(*command).await.map(drop),
+        command => service.write().check(&anonymous(), command.into()).await.map(drop),
     }
 }
 
@@ -76,7 +77,7 @@ async fn each_limit_rejects_only_what_would_exceed_it() {
         for ((space, error), passes) in limits.into_iter().zip(passes) {
             service.space.latest.send_replace(space);
             let expected = if passes { Ok(()) } else { Err(error.into()) };
-            assert_eq!(admission_of(&service, command.clone()).await, expected, "{command:?}");
+            assert_eq!(check_of(&service, command.clone()).await, expected, "{command:?}");
         }
     }
 }
@@ -99,7 +100,7 @@ async fn a_write_that_would_cross_the_quota_is_rejected_and_the_quota_counts_as_
         (Command::Txn(Txn::new().then(one("a")).then(one("b"))), false),
     ] {
         let expected = if fits { Ok(()) } else { Err(no_space.into()) };
-        assert_eq!(admission_of(&service, command.clone()).await, expected, "{command:?}");
+        assert_eq!(check_of(&service, command.clone()).await, expected, "{command:?}");
     }
     assert_eq!(service.status().check_space(), Err(no_space));
     service.write().execute(&anonymous(), put("old", 2).into(), TIMEOUT).await.unwrap();
@@ -131,7 +132,7 @@ async fn an_alarm_rejects_the_writes_of_every_api() {
         ] {
             let is_rejected = rejected_from.is_some_and(|mildest| kind >= mildest);
             let expected = if is_rejected { Err(NoSpace::Raised(kind).into()) } else { Ok(()) };
-            assert_eq!(admission_of(&service, command.clone()).await, expected, "{kind:?}, {command:?}");
+            assert_eq!(check_of(&service, command.clone()).await, expected, "{kind:?}, {command:?}");
         }
     }
 }
@@ -210,9 +211,9 @@ async fn a_read_only_transaction_needs_its_session_but_leaves_no_reply_there() {
     let (principal, mut requests) = (anonymous(), Vec::new());
     for (number, command) in [(1, put("old", 1)), (2, has_version(2)), (3, put("new", 1))] {
         let request = Request { session: Some(tag(number)), command };
-        requests.push(service.write().admit(&principal, request).await.unwrap());
+        requests.push(service.write().check(&principal, request).await.unwrap());
     }
-    let replies = service.write().submit(&principal, requests, TIMEOUT).await.unwrap();
+    let replies = service.write().execute_all(&principal, requests, TIMEOUT).await;
     assert_eq!(replies[0], Ok(Reply::Written { version: 2, revision: 2 }));
     assert!(matches!(replies[1], Ok(Reply::Txn { succeeded: true, .. })), "{replies:?}");
     assert_eq!(replies[2], Ok(Reply::Written { version: 1, revision: 3 }));
@@ -234,32 +235,35 @@ async fn a_duplicate_passes_a_limit_at_a_node_that_has_not_applied_its_first_cop
     let delete = Command::Delete { key: "old".into(), expect: Expect::Any };
     let (principal, mut requests) = (anonymous(), Vec::new());
     for (number, command) in [(1, put("first", 1)), (2, put("second", 1)), (3, delete)] {
-        requests.push(service.write().admit(&principal, request(number, command)).await.unwrap());
+        requests.push(service.write().check(&principal, request(number, command)).await.unwrap());
     }
     let expected: Vec<Result<Reply, Error>> = vec![
         Ok(Reply::Written { version: 1, revision: 2 }),
         Err(NoSpace::Disk { mb: 0 }.into()),
         Ok(Reply::Deleted { deleted: true, revision: 3 }),
     ];
-    assert_eq!(service.write().submit(&principal, requests, TIMEOUT).await, Ok(expected));
+    assert_eq!(service.write().execute_all(&principal, requests, TIMEOUT).await, expected);
 }
 
-/// Returns the positions of the commands in each batch.
-async fn batches(commands: impl IntoIterator<Item = Command>) -> Vec<Vec<usize>> {
-    let (service, mut batcher) = (FakeLog::alone().service(), Batcher::default());
-    for (position, command) in commands.into_iter().enumerate() {
-        batcher.push(service.write().admit(&anonymous(), command.into()).await.unwrap(), position);
+/// Executes the commands as the requests of one client, and returns the number of requests in each entry.
+async fn batches(commands: impl IntoIterator<Item = Command>) -> Vec<usize> {
+    let (log, mut requests) = (FakeLog::alone(), Vec::new());
+    let service = log.service();
+    for command in commands {
+        requests.push(service.write().check(&anonymous(), command.into()).await.unwrap());
     }
-    std::iter::from_fn(|| batcher.next_batch()).map(|batch| batch.tags).collect()
+    assert!(service.write().execute_all(&anonymous(), requests, 60 * TIMEOUT).await.iter().all(Result::is_ok));
+    log.batches.lock().clone()
 }
 
 async fn batch_sizes(command: Command, count: usize) -> Vec<usize> {
-    batches(vec![command; count]).await.iter().map(Vec::len).collect()
+    batches(vec![command; count]).await
 }
 
 #[tokio::test]
 async fn a_batch_has_limits_but_takes_any_single_request() {
-    assert_eq!(batch_sizes(put("k", 400 << 10), 5).await, [2, 2, 1]);
+    let sizes = batch_sizes(put("k", 400 << 10), 30).await;
+    assert_eq!(sizes.iter().max(), Some(&2), "{sizes:?}");
     assert_eq!(batch_sizes(put("k", 1 << 20), 2).await, [1, 1]);
     assert_eq!(batch_sizes(put("k", 1), 1500).await, [1024, 476]);
 }
@@ -267,9 +271,10 @@ async fn a_batch_has_limits_but_takes_any_single_request() {
 #[tokio::test]
 async fn a_batch_has_no_more_reads_than_its_replies_may_return() {
     let fit = BATCH_RESULT_BYTES_MAX / TXN_RESULT_BYTES_MAX;
-    let scan = Command::Txn(Txn::new().then(Operation::Scan { start: "".into(), end: None, limit: 1 }));
+    let scan = Operation::Scan { start: "".into(), end: None, limit: 1 };
+    let scan = Command::Txn(Txn::new().then(scan).then(Operation::put("k", "v")));
     let commands = vec![scan; fit + 1].into_iter().chain([put("k", 1)]);
-    assert_eq!(batches(commands).await, [(0..fit).collect(), vec![fit, fit + 1]]);
+    assert_eq!(batches(commands).await, [fit, 2]);
 }
 
 #[tokio::test]

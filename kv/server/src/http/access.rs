@@ -22,7 +22,8 @@ use super::errors::ApiError;
 use super::sender::{ACCOUNT, PRINCIPAL, principal};
 
 /// The caller of a request that comes from this process instead of a connection.
-const LOCAL: Caller = Caller { address: IpAddr::V4(Ipv4Addr::UNSPECIFIED), certificate: None, is_encrypted: false };
+const LOCAL: Caller =
+    Caller { address: IpAddr::V4(Ipv4Addr::UNSPECIFIED), port: 0, certificate: None, is_encrypted: false };
 
 const TICKET: HeaderName = HeaderName::from_static(kv_api::protocol::TICKET_HEADER);
 

@@ -1,7 +1,7 @@
 //! A client's connection: reads requests, runs them, and writes responses, all in one task.
 //!
 //! ```text
-//!   read ─▶ queue ─▶ in progress: at most 8 batches, 4 barriers, 2 scans ─▶ responses ─▶ write
+//!   read ─▶ queue ─▶ in progress: all writes, at most 4 barriers and 2 scans ─▶ responses ─▶ write
 //! ```
 //!
 //! While the task is blocked on a client that does not read, it reads no further requests, which gives backpressure.
@@ -13,7 +13,6 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -21,7 +20,7 @@ use std::time::Duration;
 use consensus_api::Data;
 use consensus_api::LogIndex;
 use futures_util::future::BoxFuture;
-use futures_util::stream::{self, BoxStream, SelectAll};
+use futures_util::stream::{self, BoxStream, FuturesUnordered, SelectAll};
 use futures_util::{FutureExt, StreamExt, pending, poll};
 use kv_api::protocol::Consistency;
 use kv_api::wire::{
@@ -29,11 +28,10 @@ use kv_api::wire::{
 };
 use kv_core::auth::Principal;
 use kv_core::listener::{Stream, close_with};
-use kv_core::memory::Reservation;
+use kv_core::memory::{MemoryPool, Reservation};
 use kv_core::read::{Lookup, PendingGet};
-use kv_core::write::Deadline;
 use kv_core::{AuthError, Service};
-use runtime::time::{Instant, Sleep, sleep_until};
+use runtime::time::Instant;
 use tokio::sync::watch;
 use tokio::task::yield_now;
 
@@ -47,8 +45,8 @@ use super::work::{Done, read_from_disk, response_bytes, scan, wait_for_barrier, 
 
 /// The minimum time between two acknowledgements for the parts of a frame.
 const ACKNOWLEDGEMENT_INTERVAL: Duration = Duration::from_millis(2);
-/// The maximum number of batches in progress.
-pub(super) const BATCHES_MAX: usize = 8;
+/// Up to this number of batches in progress, polling all of them in each turn costs less than a waker for each.
+const POLLED_BATCHES_MAX: usize = 8;
 /// The maximum number of read barriers in progress, for each consistency. Stale gets must not wait behind barriers
 /// that find no quorum.
 const BARRIERS_MAX: usize = 4;
@@ -171,13 +169,13 @@ struct ConnectionState {
     work: Vec<BoxFuture<'static, Done>>,
     /// How many of these futures the current turn has polled.
     polled: usize,
-    /// Wakes the task when a waiting write must be rejected.
-    overdue: Option<Pin<Box<Sleep>>>,
+    /// The further batches in progress, which a long round trip or an overload adds.
+    more_batches: Option<FuturesUnordered<BoxFuture<'static, Done>>>,
     may_read: bool,
     is_stopping: bool,
     batches: usize,
-    /// The memory that the batches in progress reserve for their results.
-    result_bytes: usize,
+    /// The connection's share of the memory for results, once it needs any. It must leave memory for other clients.
+    results: Option<MemoryPool>,
     barriers: [usize; 3],
     scans: usize,
     /// Whether values are being read from the disk. Later gets wait meanwhile, because no pool reserves their memory.
@@ -209,11 +207,11 @@ impl ConnectionState {
             principal,
             work: Vec::new(),
             polled: 0,
-            overdue: None,
+            more_batches: None,
             may_read: true,
             is_stopping: false,
             batches: 0,
-            result_bytes: 0,
+            results: None,
             barriers: [0; 3],
             scans: 0,
             is_reading_values: false,
@@ -242,7 +240,7 @@ impl ConnectionState {
             self.receive().await?;
             has_input |= self.frames.is_large();
         }
-        let is_overdue = poll_fn(|context| Poll::Ready(self.advance(context))).await?;
+        poll_fn(|context| Poll::Ready(self.advance(context))).await?;
         let may_read = !self.is_stopping && self.queue.may_read();
         has_input |= may_read && !self.may_read;
         self.may_read = may_read;
@@ -251,7 +249,7 @@ impl ConnectionState {
             write_all(stream, &std::mem::take(&mut self.out)).await?;
             self.reserved.clear();
         }
-        Ok(if has_input || is_overdue || self.has_next_part() { Next::Turn } else { Next::Sleep })
+        Ok(if has_input || self.has_next_part() { Next::Turn } else { Next::Sleep })
     }
 
     fn on_event(&mut self, event: Event) -> Result<(), ConnectionError> {
@@ -266,18 +264,15 @@ impl ConnectionState {
         Ok(())
     }
 
-    /// Moves the requests from the request queue to their encoded responses, as far as possible. Returns whether a write has
-    /// become overdue meanwhile.
-    fn advance(&mut self, context: &mut Context<'_>) -> Result<bool, ConnectionError> {
+    /// Moves the requests from the request queue to their encoded responses, as far as possible.
+    fn advance(&mut self, context: &mut Context<'_>) -> Result<(), ConnectionError> {
         self.polled = 0;
         self.poll_work(context);
-        self.queue.reject_overdue(&mut self.responses);
         self.start_batch();
         self.poll_work(context);
         self.encode_responses()?;
         self.poll_work(context);
-        self.overdue = self.queue.next_overdue().map(|due| Box::pin(sleep_until(due)));
-        Ok(self.overdue.as_mut().is_some_and(|timer| timer.poll_unpin(context).is_ready()))
+        Ok(())
     }
 
     fn is_idle(&self) -> bool {
@@ -286,7 +281,7 @@ impl ConnectionState {
 
     /// Returns whether the connection can continue without waiting for an event.
     fn has_next_part(&self) -> bool {
-        (!self.readable.is_empty() && !self.is_reading_values) || !self.responses.is_empty() || self.can_start_batch()
+        (!self.readable.is_empty() && !self.is_reading_values) || !self.responses.is_empty() || self.queue.has_writes()
     }
 
     /// Moves the requests of all complete frames to the request queue.
@@ -301,7 +296,7 @@ impl ConnectionState {
             }
             let (now, of_client) = (Instant::now(), Duration::from_millis(timeout_ms.into()));
             self.timers.start(&requests, now);
-            let deadline = Deadline::new(now, now + of_client);
+            let deadline = now + of_client;
             let timeout = of_client.min(self.service.settings().request_timeout);
             for request in requests {
                 let id = request.id;
@@ -343,6 +338,9 @@ impl ConnectionState {
 
     /// Starts waiting reads, and polls the work that this turn has not polled yet.
     fn poll_work(&mut self, context: &mut Context<'_>) {
+        while let Some(Poll::Ready(Some(finished))) = self.more_batches.as_mut().map(|it| it.poll_next_unpin(context)) {
+            self.finish(finished);
+        }
         self.start_reads();
         while let Some(work) = self.work.get_mut(self.polled) {
             if let Poll::Ready(finished) = work.poll_unpin(context) {
@@ -355,22 +353,21 @@ impl ConnectionState {
         }
     }
 
-    /// Returns whether writes are waiting and the limits allow another batch.
-    fn can_start_batch(&self) -> bool {
-        // One connection must leave memory for the results of other clients.
-        self.queue.has_writes()
-            && self.batches < BATCHES_MAX
-            && self.result_bytes < self.service.memory().results.capacity_bytes() / 2
-    }
-
     /// Starts at most one batch, because the engine would write and send simultaneous batches together.
     fn start_batch(&mut self) {
-        if self.can_start_batch()
-            && let Some(batch) = self.queue.next_batch(self.service.write().batch_bytes_max())
-        {
-            self.batches += 1;
-            self.result_bytes += batch.result_bytes;
-            self.work.push(write(self.service.clone(), self.principal.clone(), batch).boxed());
+        let Some(batch) = self.queue.next_batch() else { return };
+        let share = || {
+            let exhausted =
+                "this connection's results take as much of the node's memory as they may; retry in a second";
+            MemoryPool::new(self.service.memory().results.capacity_bytes() / 2, exhausted)
+        };
+        let results = (batch.size.result_bytes > 0).then(|| self.results.get_or_insert_with(share).clone());
+        let work = write(self.service.clone(), self.principal.clone(), results, batch).boxed();
+        self.batches += 1;
+        if self.batches <= POLLED_BATCHES_MAX {
+            self.work.push(work);
+        } else {
+            self.more_batches.get_or_insert_default().push(work);
         }
     }
 
@@ -393,10 +390,9 @@ impl ConnectionState {
 
     fn finish(&mut self, finished: Done) {
         match finished {
-            Done::Writes { responded, bytes, result_bytes, reservation } => {
+            Done::Writes { responded, bytes, reservation } => {
                 self.reserved.push(reservation);
                 self.batches -= 1;
-                self.result_bytes -= result_bytes;
                 self.queue.complete(responded.len(), bytes);
                 self.responses.extend(responded);
             }
@@ -509,11 +505,7 @@ mod tests {
         let request = Request::Get { key: Data::from("k"), consistency: Consistency::Stale };
         let get = ClientRequest { id: 0, request };
         let (now, timeout) = (Instant::now(), Duration::from_secs(5));
-        state
-            .queue
-            .push(&state.service, &state.principal, get, timeout, Deadline::new(now, now + timeout))
-            .await
-            .unwrap();
+        state.queue.push(&state.service, &state.principal, get, timeout, now + timeout).await.unwrap();
         state.readable.extend(state.queue.take_gets(Consistency::Stale).gets);
         let mut frame = Vec::from_iter(responses.into_iter().map(|response| ClientResponse { id: 1, response }));
         state.read_from_memory(&mut frame);

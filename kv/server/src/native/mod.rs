@@ -1,7 +1,7 @@
 //! Serves the native client protocol, which [`kv_api::wire`] defines.
 //!
 //! ```text
-//!   listener ─▶ hello ─┬─ requests ─▶ queue ─┬─ writes ─▶ Writer::execute_all: an entry, perhaps a shared one
+//!   listener ─▶ hello ─┬─ requests ─▶ queue ─┬─ writes ─▶ Writer::execute_all: the proposer
 //!                      │                     └─ reads ──▶ a shared read barrier, tables
 //!                      └─ watches ─▶ a Watcher for each
 //! ```

@@ -9,7 +9,7 @@
 
 /// Up to this number of gets are not divided. Each part returns as new gets, which need a round of heartbeats.
 pub(super) const UNDIVIDED_GETS_MAX: usize = 96;
-/// Up to this number of writes are not divided. Each part is an entry, which needs a sync on every node.
+/// Up to this number of writes are not divided. Each part may become an entry, which needs a sync on every node.
 pub(super) const UNDIVIDED_WRITES_MAX: usize = 128;
 /// A part may always hold the connection's outstanding requests divided by this number, because more parts would add
 /// cost but no overlap.

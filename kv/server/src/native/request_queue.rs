@@ -1,7 +1,7 @@
 //! A client's queued requests, which are sorted by kind and taken out in batches.
 //!
 //! ```text
-//!   requests ─┬─ writes ──▶ next_batch: the next part, for one entry of the log
+//!   requests ─┬─ writes ──▶ next_batch: the next part, for the proposer
 //!             ├─ gets ────▶ take_gets: all with the same consistency
 //!             └─ scans ───▶ next_scan
 //! ```
@@ -15,7 +15,7 @@ use kv_api::protocol::Consistency;
 use kv_api::wire::{ClientRequest, ClientResponse, Request, Response, SESSION_NUMBERS_MAX};
 use kv_core::auth::Principal;
 use kv_core::memory::{MemoryPool, Reservation};
-use kv_core::write::{Batcher, Deadline, SESSION_REPLIES_MAX, WriteBatch};
+use kv_core::write::{Checked, EntrySize, SESSION_REPLIES_MAX, are_deadlines_close};
 use kv_core::{Error, Service};
 use runtime::time::Instant;
 
@@ -34,11 +34,20 @@ const OPEN_BYTES_MAX: usize = 16 << 20;
 /// connection that stops reading always has requests in progress, whose completion wakes it.
 const FREE_BYTES: usize = 64 << 10;
 
-/// The tag that identifies a queued write.
+struct Write {
+    id: u64,
+    request: Checked,
+    deadline: Instant,
+}
+
+/// Writes that are submitted together, and get their responses together.
 #[derive(Debug)]
-pub(super) struct Write {
-    pub(super) id: u64,
-    pub(super) deadline: Deadline,
+pub(super) struct WriteBatch {
+    pub(super) ids: Vec<u64>,
+    pub(super) requests: Vec<Checked>,
+    pub(super) size: EntrySize,
+    /// The earliest deadline among the requests.
+    pub(super) deadline: Instant,
 }
 
 /// Gets that share a read barrier.
@@ -62,9 +71,7 @@ pub(super) struct Scan {
 }
 
 pub(super) struct RequestQueue {
-    writes: Batcher<Write>,
-    /// No waiting write must start before this time.
-    first_start_by: Option<Instant>,
+    writes: VecDeque<Write>,
     gets: [Gets; 3],
     scans: VecDeque<Scan>,
     open: usize,
@@ -76,7 +83,7 @@ pub(super) struct RequestQueue {
 impl RequestQueue {
     pub(super) fn new(memory: MemoryPool) -> RequestQueue {
         let (writes, gets, scans, reservation) = Default::default();
-        RequestQueue { writes, first_start_by: None, gets, scans, open: 0, open_bytes: 0, memory, reservation }
+        RequestQueue { writes, gets, scans, open: 0, open_bytes: 0, memory, reservation }
     }
 
     /// Reserves memory for the outstanding requests, and returns whether more requests may be read. A request's size is
@@ -104,20 +111,23 @@ impl RequestQueue {
         self.open_bytes -= bytes;
     }
 
-    /// Adds a read with its `timeout` or a write with its `deadline`, unless the service does not admit the request.
+    /// Adds a read with its `timeout` or a write with its `deadline`, unless the request fails a check.
     pub(super) async fn push(
         &mut self,
         service: &Service,
         principal: &Principal,
         ClientRequest { id, request }: ClientRequest,
         timeout: Duration,
-        deadline: Deadline,
+        deadline: Instant,
     ) -> Result<(), Error> {
         self.open_bytes += match request {
             Request::Write(request) => {
                 let bytes = request.command.bytes();
-                self.writes.push(service.write().admit(principal, request).await?, Write { id, deadline });
-                self.first_start_by = self.first_start_by.into_iter().chain([deadline.start_by()]).min();
+                self.writes.push_back(Write {
+                    id,
+                    request: service.write().check(principal, request).await?,
+                    deadline,
+                });
                 bytes
             }
             Request::Get { key, consistency } => {
@@ -140,38 +150,32 @@ impl RequestQueue {
 
     /// Returns whether writes wait for a batch.
     pub(super) fn has_writes(&self) -> bool {
-        self.writes.queued_requests() > 0
+        !self.writes.is_empty()
     }
 
-    /// Takes the next part of the writes, as far as it fits into one entry.
-    pub(super) fn next_batch(&mut self, bytes_max: usize) -> Option<WriteBatch<Write>> {
-        let (now, requests) =
-            (Instant::now(), part_requests(self.writes.queued_requests(), self.open, UNDIVIDED_WRITES_MAX));
-        self.writes.next_batch_of(requests, bytes_max, |first, next| next.deadline.is_close_to(first.deadline, now))
-    }
-
-    /// Returns when [`RequestQueue::reject_overdue`] must be called next.
-    pub(super) fn next_overdue(&self) -> Option<Instant> {
-        self.first_start_by.filter(|_| self.has_writes())
-    }
-
-    /// Fails the writes that have waited too long, while their client can still learn that they were not applied.
-    pub(super) fn reject_overdue(&mut self, responses: &mut Vec<ClientResponse>) {
-        let Some(now) = self.next_overdue().and_then(|due| Some(Instant::now()).filter(|now| due <= *now)) else {
-            return;
-        };
-        let (before, mut bytes, mut next) = (responses.len(), 0, None);
-        self.writes.remove_if(|request, &Write { id, deadline }| {
-            let Err(error) = deadline.start(now) else {
-                next = next.into_iter().chain([deadline.start_by()]).min();
-                return false;
-            };
-            bytes += request.command().bytes();
-            responses.push(ClientResponse { id, response: Response::Failed(failure(error)) });
-            true
-        });
-        self.first_start_by = next;
-        self.complete(responses.len() - before, bytes);
+    /// Takes the next part of the writes. It is no larger than an entry, which bounds the memory for its results.
+    pub(super) fn next_batch(&mut self) -> Option<WriteBatch> {
+        let (first, now) = (self.writes.front()?.deadline, Instant::now());
+        let count = part_requests(self.writes.len(), self.open, UNDIVIDED_WRITES_MAX);
+        let (ids, requests) = (Vec::with_capacity(count), Vec::with_capacity(count));
+        let mut batch = WriteBatch { ids, requests, size: EntrySize::default(), deadline: first };
+        while batch.ids.len() < count
+            && let Some(write) = self.writes.pop_front()
+        {
+            let size = batch.size.with(write.request.command());
+            if !(batch.ids.is_empty() || size.is_within_limits() && are_deadlines_close(first, write.deadline, now)) {
+                self.writes.push_front(write);
+                break;
+            }
+            batch.ids.push(write.id);
+            batch.requests.push(write.request);
+            (batch.size, batch.deadline) = (size, batch.deadline.min(write.deadline));
+        }
+        if self.writes.is_empty() {
+            // A node has thousands of connections, and most of them are idle.
+            self.writes = VecDeque::new();
+        }
+        Some(batch)
     }
 
     pub(super) fn has_gets(&self, consistency: Consistency) -> bool {
@@ -191,9 +195,9 @@ impl RequestQueue {
     pub(super) fn reject_all(&mut self) -> Vec<ClientResponse> {
         let mut ids: Vec<u64> = Vec::new();
         let mut bytes = 0;
-        while let Some(batch) = self.writes.next_batch() {
-            ids.extend(batch.tags.iter().map(|write| write.id));
-            bytes += batch.bytes;
+        for write in self.writes.drain(..) {
+            ids.push(write.id);
+            bytes += write.request.command().bytes();
         }
         for (id, key) in self.gets.iter_mut().flat_map(|group| group.gets.drain(..)) {
             ids.push(id);

@@ -9,16 +9,16 @@ use kv_api::{Item, ScanItem, ScanPage};
 use kv_core::auth::{Need, Permissions, Principal};
 use kv_core::memory::{MemoryPool, Reservation};
 use kv_core::read::PendingGet;
-use kv_core::write::WriteBatch;
+use kv_core::write::EntrySize;
 use kv_core::{Error, Service};
 use runtime::time::Instant;
 
 use super::failure;
-use super::request_queue::{Gets, Scan, Write};
+use super::request_queue::{Gets, Scan, WriteBatch};
 
 /// Work that has finished.
 pub(super) enum Done {
-    Writes { responded: Vec<ClientResponse>, bytes: usize, result_bytes: usize, reservation: Reservation },
+    Writes { responded: Vec<ClientResponse>, bytes: usize, reservation: Reservation },
     Barrier { consistency: Consistency, gets: Vec<(u64, Data)>, outcome: Result<(), Failure> },
     Values(Vec<ClientResponse>),
     Scan { responded: ClientResponse, bytes: usize, reservation: Reservation },
@@ -55,30 +55,38 @@ fn results_of(service: &Service, principal: &Principal) -> MemoryPool {
     service.memory().results.for_account(service.auth().account(principal))
 }
 
-pub(super) async fn write(service: Arc<Service>, principal: Arc<Principal>, batch: WriteBatch<Write>) -> Done {
-    let WriteBatch { requests, tags, bytes, result_bytes } = batch;
+/// Executes writes. Their results are reserved from the connection's `own_results` first, and then from the node's.
+pub(super) async fn write(
+    service: Arc<Service>,
+    principal: Arc<Principal>,
+    own_results: Option<MemoryPool>,
+    WriteBatch { ids, requests, size: EntrySize { bytes, result_bytes, .. }, deadline }: WriteBatch,
+) -> Done {
     let since = Instant::now();
-    let deadline = tags.iter().map(|write| write.deadline.end()).min().unwrap_or(since);
     let timeout = (deadline - since).min(service.settings().request_timeout);
-    let reserved = match result_bytes {
-        0 => Ok(Reservation::default()),
+    let reserve = async |own_results: MemoryPool| {
+        let own = own_results.reserve(result_bytes, timeout / 2).await?;
+        let wait = (timeout / 2).saturating_sub(since.elapsed());
+        Ok((own, results_of(&service, &principal).reserve(result_bytes, wait).await?))
+    };
+    let reserved: Result<_, Error> = match own_results {
+        None => Ok(Default::default()),
         // Box this future, to keep the futures of puts small.
-        _ => Box::pin(async { results_of(&service, &principal).reserve(result_bytes, timeout / 2).await }).await,
+        Some(own_results) => Box::pin(reserve(own_results)).await,
     };
     let (outcomes, mut reservation) = match reserved {
-        Ok(reservation) => {
+        Ok((_own, reservation)) => {
             let left = timeout.saturating_sub(since.elapsed());
             (service.write().execute_all(&principal, requests, left).await, reservation)
         }
-        Err(error) => (vec![Err(error); tags.len()], Reservation::default()),
+        Err(error) => (vec![Err(error); ids.len()], Reservation::default()),
     };
     let response_of =
         |outcome: Result<_, _>| outcome.map_or_else(|error| Response::Failed(failure(error)), Response::Reply);
     let responses: Vec<Response> = outcomes.into_iter().map(response_of).collect();
     reservation.shrink_to(responses.iter().map(response_bytes).sum());
-    let responded =
-        tags.into_iter().zip(responses).map(|(Write { id, .. }, response)| ClientResponse { id, response }).collect();
-    Done::Writes { responded, bytes, result_bytes, reservation }
+    let responded = ids.into_iter().zip(responses).map(|(id, response)| ClientResponse { id, response }).collect();
+    Done::Writes { responded, bytes, reservation }
 }
 
 pub(super) async fn wait_for_barrier(

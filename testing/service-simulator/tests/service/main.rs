@@ -22,6 +22,7 @@ mod deadlines;
 mod failover;
 mod hedging;
 mod leases;
+mod load;
 mod locks;
 mod members;
 mod old_copies;

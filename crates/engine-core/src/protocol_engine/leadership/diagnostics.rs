@@ -1,7 +1,6 @@
 //! Tells an operator what this node has measured, and why it leads.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use consensus_api::{Diagnostics, LeaderReason, Membership, NodeId, Protocol};
 
@@ -13,23 +12,19 @@ impl<P: Protocol> ProtocolEngine<P> {
         let (me, members) = (self.config.node, self.protocol.status().membership);
         let peers = || self.measurements.recent(self.now, self.config.timing.election_timeout);
         let round_trips: BTreeMap<_, _> = peers().map(|(node, it)| (node, it.round_trip())).collect();
+        if !self.is_leader() {
+            return Diagnostics { round_trips, ..Diagnostics::default() };
+        }
         let workload = self.workload(&members);
         let own = workload.score(me, &round_trips);
-        let scores = || peers().filter_map(|(node, it)| Some((node, workload.score(node, &it.round_trips_with(me))?)));
-        if !self.is_leader() {
-            let leader = scores().find(|(node, _)| Some(*node) == self.leadership.leader);
-            let delay = leader
-                .map(|(node, score)| round_trips.get(&node).unwrap_or(&Duration::ZERO).saturating_add(score.commit));
-            return Diagnostics { round_trips, proposal_delay: delay, ..Diagnostics::default() };
-        }
+        let scores = peers().filter_map(|(node, it)| Some((node, workload.score(node, &it.round_trips_with(me))?)));
         // Nearby followers do not measure their links, and a score counts such a link as broken.
         let has_measured = |node: &NodeId| {
             let theirs = &self.measurements.peers[node].last.round_trips;
             round_trips.keys().all(|other| other == node || theirs.contains_key(other))
         };
-        let known = scores().filter(|(node, _)| has_measured(node)).chain(own.map(|score| (me, score)));
+        let known = scores.filter(|(node, _)| has_measured(node)).chain(own.map(|score| (me, score)));
         Diagnostics {
-            proposal_delay: own.map(|score| score.commit),
             put_latencies: known.map(|(node, it)| (node, it.put)).collect(),
             leader_reason: Some(self.leader_reason(&members)),
             round_trips,

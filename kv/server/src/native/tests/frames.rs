@@ -141,16 +141,20 @@ async fn a_request_that_arrives_while_the_client_does_not_read_gets_its_response
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_behind_the_batches_in_progress_is_rejected_after_a_third_of_its_time() {
+async fn a_write_does_not_wait_for_the_earlier_writes_of_its_connection() {
     let log = FakeLog::alone();
-    let (mut client, _closed) = (RawClient::connect(&log), log.gate.lock().await);
-    for id in 0..connection::BATCHES_MAX as u64 {
+    let (mut client, closed) = (RawClient::connect(&log), log.gate.lock().await);
+    for id in 0..100 {
         assert_eq!(client.exchange(&[frame([put(id, 1)]), frame([])].concat()).await, ServerMessage::Alive);
+        runtime::time::sleep(Duration::from_millis(6)).await;
+        assert_eq!(log.batches.lock().len() as u64, id + 1);
     }
-    let (mut last, began) = (Vec::new(), runtime::time::Instant::now());
-    append_frame(&Requests { timeout_ms: 300, requests: vec![put(99, 1)] }, &mut last).unwrap();
-    assert!(matches!(client.exchange(&last).await, ServerMessage::Responses(responses) if responses[0].id == 99));
-    assert_eq!(began.elapsed(), Duration::from_millis(100));
+    drop(closed);
+    let mut responded = 0;
+    while responded < 100 {
+        let ServerMessage::Responses(responses) = client.exchange(&[]).await else { panic!("no responses") };
+        responded += responses.len();
+    }
 }
 
 #[tokio::test]

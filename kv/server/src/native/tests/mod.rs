@@ -15,14 +15,13 @@ use kv_api::wire::{ClientRequest, Request};
 use kv_api::{Command, Expect, KeyRange, KvLimits, SessionId, SessionTag};
 use kv_core::Service;
 use kv_core::testing::{FakeLog, anonymous};
-use kv_core::write::Deadline;
 use runtime::time::Instant;
 
 use super::pipeline::UNDIVIDED_WRITES_MAX;
 use super::request_queue::{RequestQueue, WINDOW};
 
-fn deadline() -> Deadline {
-    Deadline::new(Instant::now(), Instant::now() + Duration::from_secs(60))
+fn deadline() -> Instant {
+    Instant::now() + Duration::from_secs(600)
 }
 
 struct Connection {
@@ -49,7 +48,7 @@ impl Connection {
 
     /// Returns the ids and the size of the next batch.
     fn next_batch(&mut self) -> Option<(Vec<u64>, usize)> {
-        self.queue.next_batch(usize::MAX).map(|batch| (batch.tags.iter().map(|write| write.id).collect(), batch.bytes))
+        self.queue.next_batch().map(|batch| (batch.ids, batch.size.bytes))
     }
 }
 

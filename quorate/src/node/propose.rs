@@ -1,8 +1,8 @@
 //! Proposes typed commands, and repeats them until their outcome is known.
 //!
 //! ```text
-//!   command ──▶ wait for its version ──▶ the queue ──▶ a batch with a number in this node's session ──▶ the log
-//!                                                        ▲── no leader, or the reply was lost with a snapshot ──┘
+//!   command ──▶ wait for its version ──▶ the proposer ──▶ a batch with a number in this node's session ──▶ the log
+//!                                                           ▲── no leader, or the reply was lost with a snapshot ──┘
 //! ```
 
 use std::sync::Arc;
@@ -11,10 +11,10 @@ use bytes::Bytes;
 use consensus_api::session::SessionNumbers;
 use consensus_api::{Data, Rejection, ReplicatedLog, RequestError, codec};
 use parking_lot::Mutex;
+use replica::proposer::{Class, Write};
 use runtime::time::{Instant, timeout_at};
-use tokio::sync::oneshot;
 
-use super::batch_channel;
+use super::entries::Proposed;
 use super::handle::{Node, RETRY_PAUSE, Shared, may_retry, time_until};
 use crate::machine::{
     AGE_MAX, BatchedCommand, BoxError, CommandBatch, Envelope, Format, KEYS_MAX, Machine, Outcome, Progress, SessionId,
@@ -25,18 +25,15 @@ use crate::machine::{
 const KEY_BYTES_MAX: usize = 256;
 
 /// This node's session.
-pub(super) struct Proposer {
-    session: u64,
+pub(super) struct NodeSession {
+    id: u64,
     numbers: Mutex<SessionNumbers>,
-    /// Its task empties it every few milliseconds, and admission bounds what follows.
-    queue: batch_channel::Sender<Queued>,
     pub(super) progress: Arc<Progress>,
 }
 
-impl Proposer {
-    pub(super) fn new(boot: u64, progress: Arc<Progress>) -> (Proposer, batch_channel::Receiver<Queued>) {
-        let (queue, receiver) = batch_channel::new();
-        (Proposer { session: boot, numbers: Mutex::new(SessionNumbers::starting_at(1)), queue, progress }, receiver)
+impl NodeSession {
+    pub(super) fn new(boot: u64, progress: Arc<Progress>) -> NodeSession {
+        NodeSession { id: boot, numbers: Mutex::new(SessionNumbers::starting_at(1)), progress }
     }
 }
 
@@ -56,16 +53,14 @@ impl EncodedCommand {
     }
 }
 
-/// A command that waits for an entry.
-pub(super) struct Queued {
-    key: String,
+/// A command and its idempotency key, which may be empty.
+pub(super) struct KeyedCommand {
+    pub(super) key: String,
     pub(super) encoded: EncodedCommand,
-    pub(super) deadline: Instant,
-    pub(super) reply: oneshot::Sender<Result<Bytes, RequestError>>,
 }
 
-impl Queued {
-    pub(super) fn command(&self) -> BatchedCommand<'_> {
+impl KeyedCommand {
+    pub(super) fn batched(&self) -> BatchedCommand<'_> {
         BatchedCommand { version: self.encoded.version, key: &self.key, encoded: &self.encoded.bytes }
     }
 }
@@ -147,13 +142,18 @@ impl<M> Node<M> {
     ) -> Result<Bytes, RequestError> {
         let (shared, deadline) = (&self.shared, self.shared.deadline());
         // The rare case is boxed, because each call would otherwise move its large future.
-        if encoded.version > shared.proposer.progress.version() {
+        if encoded.version > shared.session.progress.version() {
             Box::pin(shared.as_member(shared.check_version(encoded.version, deadline))).await?;
         }
-        let (reply, replied) = oneshot::channel();
-        // If the task has ended, the reply is dropped.
-        shared.proposer.queue.send(Queued { key: key.unwrap_or_default().into(), encoded, deadline, reply });
-        replied.await.unwrap_or_else(|_| Err(RequestError::Stopped { reason: "its runtime has ended".into() }))
+        let mut command = KeyedCommand { key: key.unwrap_or_default().into(), encoded };
+        loop {
+            let write = Write { commands: vec![command], key: (), flow: 0, class: Class::Normal, deadline };
+            match shared.proposer.submit(shared, write).await.remove(0) {
+                Proposed::Done(reply) => return reply,
+                Proposed::Refused(refused, Rejection::NoLeader) if may_retry(deadline) => command = *refused,
+                Proposed::Refused(_, rejection) => return Err(rejection.into()),
+            }
+        }
     }
 }
 
@@ -162,20 +162,14 @@ impl Shared {
         u64::try_from(self.settings.key_ttl.as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Proposes an entry with `count` commands under the next number of this node's session.
-    pub(super) async fn propose_in_session(
-        &self,
-        command: Data,
-        count: usize,
-        deadline: Instant,
-    ) -> Result<Bytes, RequestError> {
-        let Proposer { session, numbers, progress, .. } = &self.proposer;
+    /// Proposes an entry under the next number of this node's session.
+    pub(super) async fn propose_in_session(&self, command: Data, deadline: Instant) -> Result<Bytes, RequestError> {
+        let NodeSession { id, numbers, progress } = &self.session;
         let (number, created) = (numbers.lock().allocate(), progress.log_time());
         let _outstanding = Outstanding { numbers, number };
-        let (session, acked_below) = (SessionId::Process(*session), numbers.lock().acked_below());
+        let (session, acked_below) = (SessionId::Process(*id), numbers.lock().acked_below());
         let version = Format::LATEST_MARK;
-        self.repeat(Envelope { version, session, number, acked_below, ttl_ms: 0, created, command }, count, deadline)
-            .await
+        self.repeat(Envelope { version, session, number, acked_below, ttl_ms: 0, created, command }, deadline).await
     }
 
     /// Waits for the members' reports, which a node lacks for a second after its start.
@@ -187,18 +181,18 @@ impl Shared {
     }
 
     /// Proposes the envelope until it has an outcome.
-    async fn repeat(&self, mut envelope: Envelope, count: usize, deadline: Instant) -> Result<Bytes, RequestError> {
+    async fn repeat(&self, mut envelope: Envelope, deadline: Instant) -> Result<Bytes, RequestError> {
         // Once an attempt may have been applied, the rejection of a later attempt proves nothing.
         let (since, mut is_in_doubt) = (Instant::now(), false);
         let unknown =
             || RequestError::Unknown { waited_ms: u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX) };
         loop {
-            let rejection = match self.attempt(&envelope, count, deadline).await {
+            let rejection = match self.attempt(&envelope, deadline).await {
                 // The session may have forgotten an earlier attempt.
                 Ok(Outcome::Expired) if is_in_doubt && since.elapsed() > AGE_MAX / 2 => return Err(unknown()),
                 // This node had not seen a recent log time, as in a cluster that was idle.
                 Ok(Outcome::Expired) if Instant::now() < deadline => {
-                    let progress = &self.proposer.progress;
+                    let progress = &self.session.progress;
                     let Some(mut batch) = CommandBatch::of(&envelope) else {
                         unreachable!("this node has encoded the batch")
                     };
@@ -225,9 +219,9 @@ impl Shared {
         }
     }
 
-    async fn attempt(&self, envelope: &Envelope, count: usize, deadline: Instant) -> Result<Outcome, RequestError> {
+    async fn attempt(&self, envelope: &Envelope, deadline: Instant) -> Result<Outcome, RequestError> {
         let entry = codec::encode(envelope).map_err(|error| invalid(format!("{error}; split it")))?;
-        let applied = self.replica.propose_batch(entry, count, time_until(deadline)).await?;
+        let applied = self.replica.append(entry, time_until(deadline)).await?;
         Ok(Outcome::decode(applied.reply))
     }
 }

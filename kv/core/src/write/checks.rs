@@ -22,19 +22,15 @@ use crate::auth::{Need, Principal};
 use crate::error::{Error, NoSpace};
 use crate::space::Growth;
 
-/// A request that has passed admission. Only such requests can be proposed.
+/// A request that has passed these checks. Only such requests can be proposed.
 #[derive(Clone, Debug)]
-pub struct Admitted(
+pub struct Checked(
     Request,
     /// The limit that rejects the request unless it is a duplicate.
     Option<NoSpace>,
 );
 
-impl Admitted {
-    pub(super) fn request(&self) -> &Request {
-        &self.0
-    }
-
+impl Checked {
     /// Returns the request's command.
     pub fn command(&self) -> &Command {
         &self.0.command
@@ -56,10 +52,10 @@ impl Writer {
     /// # Errors
     /// [`Error::Command`] if the request is invalid or too large; [`Error::NoSpace`] if its data does not fit;
     /// [`Error::Busy`] if it has to wait and too many reads are queued. A request in a session gets
-    /// [`Error::NoSpace`] from [`Writer::submit`] instead.
-    pub async fn admit(&self, principal: &Principal, request: Request) -> Result<Admitted, Error> {
+    /// [`Error::NoSpace`] from [`Writer::execute_all`] instead.
+    pub async fn check(&self, principal: &Principal, request: Request) -> Result<Checked, Error> {
         request.command.check(&self.backend.settings.limits)?;
-        // A space error reveals whether a key exists, so skip the check for an unauthorized request, which `submit`
+        // A space error reveals whether a key exists, so skip the check for an unauthorized request, which `execute_all`
         // will deny. If this node merely has not applied a new role yet, the write overshoots the limit, as writes in
         // flight can anyway.
         if self.may_lack_space(&request.command)
@@ -68,26 +64,26 @@ impl Writer {
             // Box this future, to keep the futures of other writes small.
             let checked = Box::pin(self.check_space(&request)).await;
             match checked {
-                Err(Error::NoSpace(reason)) if request.session.is_some() => return Ok(Admitted(request, Some(reason))),
+                Err(Error::NoSpace(reason)) if request.session.is_some() => return Ok(Checked(request, Some(reason))),
                 checked => checked?,
             }
         }
-        Ok(Admitted(request, None))
+        Ok(Checked(request, None))
     }
 
-    /// Returns the limit that rejects an admitted request, if any. Call it after a read barrier.
-    pub(super) async fn rejection_of(&self, request: &Admitted) -> Option<NoSpace> {
+    /// Returns the limit that rejects a checked request, if any. Call it after a read barrier.
+    pub(super) async fn rejection_of(&self, request: &Checked) -> Option<NoSpace> {
         let (reason, tag) = (request.1?, request.0.session?);
         if self.may_be_duplicate(tag).await { None } else { Some(reason) }
     }
 
-    /// Works like [`Writer::admit`], for a multi-version command that is already validated and authorized.
-    pub(super) async fn admit_mvcc(&self, command: mvcc::Command) -> Result<Admitted, Error> {
+    /// Works like [`Writer::check`], for a multi-version command that is already validated and authorized.
+    pub(super) async fn check_mvcc(&self, command: mvcc::Command) -> Result<Checked, Error> {
         let request = Request::from(Command::from(command));
         if self.may_lack_space(&request.command) {
             Box::pin(self.check_space(&request)).await?;
         }
-        Ok(Admitted(request, None))
+        Ok(Checked(request, None))
     }
 
     /// Returns false if the command passes even if all its keys are new. This reads no key.

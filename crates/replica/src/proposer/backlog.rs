@@ -1,0 +1,150 @@
+//! Orders the writes that wait for room in the window, and removes those that have waited too long. This module reads no
+//! clock.
+//!
+//! Each flow gets the same number of bytes (Demers, Keshav and Shenker, "Analysis and Simulation of a Fair Queueing
+//! Algorithm", SIGCOMM 1989), so the rare or small writes of a quiet client pass a flood. Within a flow, the oldest write goes first.
+//!
+//! While callers give up, writes that have waited for a quarter of their patience go last. Otherwise a standing queue would
+//! serve only the callers that are about to leave (Maurer, "Fail at Scale", ACM Queue, 2015).
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use consensus_api::Queue;
+use runtime::time::Instant;
+use tokio::sync::oneshot;
+
+use super::window::PRESSURE_MEMORY;
+use super::{Class, Target, Write};
+use crate::pressure::WAIT_TARGET;
+
+/// The time between two sweeps. A sweep sorts the whole backlog, so a write costs little while no write waits this long.
+const SWEEP_INTERVAL: Duration = Duration::from_millis(25);
+
+/// The replies to the first commands of a write.
+pub(super) struct Replies<R> {
+    pub(super) replies: Vec<R>,
+    /// Where the further replies arrive, if the write was divided.
+    pub(super) rest: Option<oneshot::Receiver<Replies<R>>>,
+}
+
+/// A write that has no entry yet.
+pub(super) struct Waiting<T: Target> {
+    pub(super) write: Write<T>,
+    pub(super) bytes: usize,
+    pub(super) reply: oneshot::Sender<Replies<T::Reply>>,
+    arrived_at: Instant,
+    /// The position in the order: whether the write has waited too long, and how many bytes each flow gets until it ends.
+    rank: (bool, usize),
+}
+
+impl<T: Target> Waiting<T> {
+    pub(super) fn new(write: Write<T>, bytes: usize, now: Instant, reply: oneshot::Sender<Replies<T::Reply>>) -> Self {
+        Waiting { write, bytes, reply, arrived_at: now, rank: (false, 0) }
+    }
+
+    pub(super) fn refuse(self, target: &T, queue: Queue, now: Instant) {
+        let refuse = |command| target.refused(command, queue, now - self.arrived_at);
+        // The caller may have left.
+        let _ = self.reply.send(Replies { replies: self.write.commands.into_iter().map(refuse).collect(), rest: None });
+    }
+
+    /// Returns whether half of the timeout has passed. The other half is for the commit.
+    fn is_overdue(&self, now: Instant) -> bool {
+        now - self.arrived_at >= self.write.deadline - now
+    }
+}
+
+pub(super) struct Backlog<T: Target> {
+    writes: VecDeque<Waiting<T>>,
+    /// The bytes that each waiting flow has got, on a scale on which a new flow starts at `fair_bytes`.
+    served_bytes: BTreeMap<u64, usize>,
+    /// What a flow would have got if it had always waited, and all flows had been served at once.
+    fair_bytes: usize,
+    /// The longest wait after which a write was recently refused or left by its caller, and when that was.
+    patience: Option<(Duration, Instant)>,
+    next_sweep: Instant,
+}
+
+impl<T: Target> Backlog<T> {
+    pub(super) fn new(now: Instant) -> Backlog<T> {
+        let (writes, served_bytes) = Default::default();
+        Backlog { writes, served_bytes, fair_bytes: 0, patience: None, next_sweep: now + SWEEP_INTERVAL }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.writes.len()
+    }
+
+    pub(super) fn next_sweep(&self) -> Instant {
+        self.next_sweep
+    }
+
+    /// Adds new writes. They get their turn with the next sweep, or earlier if the window has room for all.
+    pub(super) fn extend(&mut self, arrivals: Vec<Waiting<T>>) {
+        self.writes.reserve(arrivals.len());
+        let mut urgent = 0;
+        for waiting in arrivals {
+            if waiting.write.class == Class::Urgent {
+                self.writes.insert(urgent, waiting);
+                urgent += 1;
+            } else {
+                self.writes.push_back(waiting);
+            }
+        }
+    }
+
+    pub(super) fn pop(&mut self) -> Option<Waiting<T>> {
+        self.writes.pop_front()
+    }
+
+    pub(super) fn put_back(&mut self, waiting: Waiting<T>) {
+        self.writes.push_front(waiting);
+    }
+
+    /// Records that a flow has got these bytes of the window.
+    pub(super) fn charge(&mut self, flow: u64, bytes: usize) {
+        self.fair_bytes += bytes.div_ceil(self.served_bytes.len().max(1));
+        self.served_bytes.entry(flow).and_modify(|served| *served += bytes);
+    }
+
+    /// If a sweep is due, drops the writes whose callers have left, passes the overdue writes to `refuse`, and sorts the rest.
+    pub(super) fn sweep(&mut self, now: Instant, mut refuse: impl FnMut(Waiting<T>)) {
+        if now < self.next_sweep {
+            return;
+        }
+        self.next_sweep = now + SWEEP_INTERVAL;
+        self.patience.take_if(|(_, at)| now - *at >= PRESSURE_MEMORY);
+        let mut kept = Vec::with_capacity(self.writes.len());
+        for waiting in self.writes.drain(..) {
+            if waiting.write.class == Class::Urgent || !(waiting.reply.is_closed() || waiting.is_overdue(now)) {
+                kept.push(waiting);
+                continue;
+            }
+            self.patience = self.patience.max(Some((now - waiting.arrived_at, now)));
+            if !waiting.reply.is_closed() {
+                refuse(waiting);
+            }
+        }
+        self.sort(&mut kept, now);
+        self.writes = kept.into();
+    }
+
+    fn sort(&mut self, writes: &mut [Waiting<T>], now: Instant) {
+        let wait_max = self.patience.map_or(Duration::MAX, |(patience, _)| (patience / 4).max(WAIT_TARGET));
+        let is_late = |waiting: &Waiting<T>| now - waiting.arrived_at > wait_max;
+        writes.sort_by_key(|waiting| (is_late(waiting), waiting.arrived_at));
+        let (before, mut ends) = (std::mem::take(&mut self.served_bytes), BTreeMap::new());
+        for waiting in writes.iter_mut().filter(|waiting| waiting.write.class == Class::Normal) {
+            let end = ends.entry(waiting.write.flow).or_insert_with(|| {
+                // A flow saves no credit while its writes go last.
+                let least = self.fair_bytes.saturating_sub(waiting.bytes);
+                let served = before.get(&waiting.write.flow).map_or(self.fair_bytes, |it| least.max(*it));
+                *self.served_bytes.entry(waiting.write.flow).or_insert(served)
+            });
+            *end += waiting.bytes;
+            waiting.rank = (is_late(waiting), *end);
+        }
+        writes.sort_by_key(|waiting| waiting.rank);
+    }
+}
