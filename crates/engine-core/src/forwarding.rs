@@ -51,7 +51,7 @@ pub enum AdminRequest {
         /// Whether a working voter may lose its vote while another is down.
         is_forced: bool,
     },
-    /// Transfer leadership to this voter, or to the most up-to-date voter if `None`.
+    /// Transfer leadership to this voter, or to the best successor if `None`.
     TransferLeadership(Option<NodeId>),
     /// Switch to this engine.
     SwitchEngine(EngineName),

@@ -32,6 +32,10 @@ pub enum Probe {
     Confirm(LogIndex),
     /// Responds to [`Probe::Confirm`].
     Confirmed(LogIndex),
+    /// The leader transfers its leadership to the receiver on trial. Its own commits have taken this long.
+    Trial(Duration),
+    /// The sender's commits were slower than its predecessor's, so it returns the leadership.
+    TrialFailed,
 }
 
 /// A node's round trip to each peer that responds to it.

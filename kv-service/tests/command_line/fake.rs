@@ -169,5 +169,5 @@ async fn transfer(State(state): State<Shared>, request: Request) -> Json<Transfe
     let mut cluster = state.lock().unwrap();
     let to = request.uri().query().and_then(|query| query.strip_prefix("to=")?.parse().ok());
     cluster.members.leader_id = Some(to.unwrap_or(3));
-    Json(TransferReply { leader_id: cluster.members.leader_id })
+    Json(TransferReply { leader_id: cluster.members.leader_id, warning: None })
 }

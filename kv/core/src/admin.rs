@@ -7,6 +7,7 @@
 mod backup;
 mod member_request;
 mod members;
+mod placement;
 mod switch;
 
 use std::sync::Arc;
@@ -47,14 +48,15 @@ impl Admin {
         Admin { backend, auth, space, backups, downloads: Downloads::default() }
     }
 
-    /// Transfers leadership to the voter `to`, or to the most up-to-date other voter if `to` is `None`. Returns once
-    /// that voter is the leader.
+    /// Transfers leadership to the voter `to`, or to the best successor if `to` is `None`. Returns once
+    /// that voter is the leader, with a warning if the leadership may move again by itself.
     ///
     /// # Errors
     /// [`Error::Log`] if `to` is not a voter or the transfer fails; [`Error::Unknown`] if the outcome is not known
     /// within `timeout`.
-    pub async fn transfer_leadership(&self, to: Option<NodeId>, timeout: Duration) -> Result<(), Error> {
-        self.backend.log.transfer_leadership(to, timeout).await.map_err(Error::of_write)
+    pub async fn transfer_leadership(&self, to: Option<NodeId>, timeout: Duration) -> Result<Option<String>, Error> {
+        self.backend.log.transfer_leadership(to, timeout).await.map_err(Error::of_write)?;
+        Ok(placement::warning(&self.backend.log.status(), &self.backend.settings))
     }
 
     /// Starts an election at this node.

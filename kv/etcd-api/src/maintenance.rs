@@ -73,7 +73,7 @@ pub(crate) async fn move_leader(client: &Client, to: u64) -> Result<(), AdminErr
     let work = async {
         match service.admin().transfer_leadership(Some(NodeId(to)), service.settings().request_timeout).await {
             Err(kv_core::Error::Log(Rejection::NotAVoter { .. })) => Err(AdminError::BadTransferee),
-            outcome => Ok(outcome?),
+            outcome => Ok(outcome.map(drop)?),
         }
     };
     client.administer(&format!("MoveLeader: to node {to}"), work).await

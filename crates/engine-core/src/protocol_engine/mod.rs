@@ -34,7 +34,7 @@ use self::direct_acks::DirectAcks;
 use self::hedged::HedgedCommands;
 use self::kept_commands::KeptCommands;
 use self::leadership::{
-    ApplyWait, CommitWait, Measurements, Placement, QuorumProbe, SlowLeader, Suspicion, Transfers,
+    ApplyWait, CommitWait, Measurements, Placement, QuorumProbe, SlowLeader, Suspicion, Transfers, Trials,
 };
 pub use self::leadership::{CRASH_HINTS, REPLACE_SLOW_LEADER, SLOW_DISK_HANDOVER};
 use self::local_reads::LocalReads;
@@ -106,6 +106,7 @@ pub struct ProtocolEngine<P: Protocol> {
     transfers: Transfers,
     placement: Placement,
     slow_leader: SlowLeader,
+    trials: Trials,
     measurements: Measurements,
     commit_wait: Option<CommitWait>,
     apply_wait: Option<ApplyWait>,
@@ -164,6 +165,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
             transfers: Transfers::default(),
             placement: Placement::default(),
             slow_leader: SlowLeader::default(),
+            trials: Trials::default(),
             measurements: Measurements::default(),
             commit_wait: None,
             apply_wait: None,
@@ -458,6 +460,7 @@ impl<P: Protocol> ProtocolEngine<P> {
             self.transfers = Transfers::default();
             self.placement.forget_candidates();
             self.slow_leader.forget_candidates();
+            self.trials.forget_samples();
             (self.commit_wait, self.apply_wait) = (None, None);
             self.abandon_reads(is_new_era);
         }

@@ -36,11 +36,14 @@ pub enum RoleReply {
 }
 
 /// The response to `POST /v1/leader/transfer`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TransferReply {
     /// The leader, if the node knows it.
     pub leader_id: Option<u64>,
+    /// Why the leadership may move again by itself, and how to prevent that. It is absent if the leader will stay.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// The response to `POST /v1/leader/campaign`: an election has started.

@@ -91,15 +91,15 @@ pub(super) async fn defragment(State(context): SharedContext, request: Request) 
     read_response(&DefragmentReply { node_id, tables_bytes })
 }
 
-/// Serves `POST /v1/leader/transfer`, which transfers leadership to `?to=ID` or to the most up-to-date other voter.
+/// Serves `POST /v1/leader/transfer`, which transfers leadership to `?to=ID` or to the best successor.
 pub(super) async fn transfer(State(context): SharedContext, request: Request) -> ApiResult {
     let query = Query::parse(request.uri(), &["to", REDIRECT_PARAMETER])?;
     redirect::unless_leader(&context, &request, &query)?;
     let to = query.number("to")?.map(member_id).transpose()?;
     audit_detail(&to.map_or_else(|| "to any voter".to_owned(), |node| format!("to node {node}")));
     let outcome = context.service.admin().transfer_leadership(to, context.timeout()).await;
-    outcome.map_err(|error| context.error(error))?;
-    write_response(&TransferReply { leader_id: context.leader().map(|node| node.0) })
+    let warning = outcome.map_err(|error| context.error(error))?;
+    write_response(&TransferReply { leader_id: context.leader().map(|node| node.0), warning })
 }
 
 /// `POST /v1/leader/campaign`: starts an election at this node, if enough voters respond.

@@ -55,6 +55,53 @@ async fn a_higher_priority_keeps_a_slow_leader(engine: &str) {
     assert_eq!((cluster.leader(), leaderships(&cluster)), (Some(leader), before));
 }
 
+async fn the_successor_of_a_leader_has_the_highest_priority(engine: &str) {
+    for preferred in [1, 2] {
+        let (cluster, ids) = start(engine).await;
+        let priorities = [MemberChange::SetPriority(ids[0], 9), MemberChange::SetPriority(ids[preferred], 5)];
+        cluster.node(ids[0]).unwrap().change_members(&priorities).await.unwrap();
+        sleep(SECOND).await;
+        cluster.node(ids[0]).unwrap().transfer_before_shutdown().await;
+        assert_eq!(cluster.wait_for_leader().await.unwrap(), ids[preferred]);
+    }
+}
+
+async fn a_transfer_says_why_it_may_not_last(engine: &str) {
+    let (cluster, [first, second, third]) = start(engine).await;
+    let client = http(&cluster, &[first, second, third]);
+    let transfer = async |to: NodeId| {
+        sleep(3 * SECOND).await;
+        client.transfer(Some(to.0), 5 * SECOND).await.unwrap().warning.unwrap_or_default()
+    };
+    assert_eq!(transfer(second).await, "");
+    delay_links(&cluster, first, 20);
+    assert!(transfer(first).await.starts_with("a voter under which puts are faster may take over"));
+    cluster.node(third).unwrap().change_members(&[MemberChange::SetPriority(third, 1)]).await.unwrap();
+    assert_eq!(transfer(third).await, "");
+    assert!(transfer(second).await.starts_with(&format!("node {third} has a higher priority")));
+}
+
+/// The node with most requests cannot send the large values of another node fast enough.
+async fn a_move_to_a_thin_uplink_is_undone_and_not_repeated(engine: &str) {
+    let (cluster, [leader, thin, _]) = start(engine).await;
+    cluster.set_paths(|from, _, lan| Path {
+        delay_us: 20_000,
+        bytes_per_second: (from == thin).then_some(100_000),
+        ..lan
+    });
+    let before = leaderships(&cluster);
+    let offer = async |node, per_s: u32, bytes| {
+        let client = http(&cluster, &[node]);
+        let put = async |number| {
+            sleep(SECOND * number / per_s).await;
+            client.put(b"k", vec![0; bytes].into(), WriteOptions::default()).await.unwrap();
+        };
+        futures_util::future::join_all((0..45 * per_s).map(&put)).await;
+    };
+    tokio::join!(biased; offer(leader, 5, 40_000), offer(thin, 20, 1));
+    assert_eq!((cluster.leader(), leaderships(&cluster)), (Some(leader), before + 2));
+}
+
 async fn an_option_keeps_a_slow_leader(engine: &str) {
     let flags = vec![format!("--engine={engine}"), "--engine-option=replace-slow-leader=false".to_owned()];
     let cluster = Cluster::new(vec![flags; 3], 3, &Costs::typical()).unwrap();
@@ -119,6 +166,9 @@ async fn each_node_of_a_ring_serves_or_refuses_at_once(engine: &str) {
 }
 
 with_each_engine!(
+    a_move_to_a_thin_uplink_is_undone_and_not_repeated,
+    a_transfer_says_why_it_may_not_last,
+    the_successor_of_a_leader_has_the_highest_priority,
     a_slow_leader_is_replaced_although_it_has_all_clients,
     a_higher_priority_keeps_a_slow_leader,
     an_option_keeps_a_slow_leader,

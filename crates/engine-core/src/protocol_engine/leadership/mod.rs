@@ -3,14 +3,15 @@
 //! | the leader | decision | details |
 //! | --- | --- | --- |
 //! | was removed, and its transfer has timed out | step down | Raft thesis §4.2.2 |
-//! | was removed | transfer to the voter with the longest log, or else step down | [`transfer`] |
-//! | has a stalled disk, while the others commit | transfer to the voter with the longest log | [`stalled_disk`] |
+//! | was removed | transfer to the best successor, or else step down | [`transfer`] |
+//! | has a stalled disk, while the others commit | transfer to the best successor | [`stalled_disk`] |
 //! | has a hung disk, commits nothing, and misses a voter | step down | [`stalled_disk`] |
 //! | commits nothing, while a voter reaches a working quorum | step down | [`blocked_leader`] |
 //! | has a state machine that hangs, while a voter has applied more | transfer to that voter | [`stalled_applier`] |
 //! | knows a healthy voter with a higher priority or a much faster disk | transfer to that voter | [`placement`] |
+//! | commits more slowly than the leader that has chosen it as faster | transfer back | [`trial`] |
 //! | knows a healthy voter under which puts would be faster | transfer to that voter | [`slow_leader`] |
-//! | lacks the facts for one of the last four cases | probe the voters | [`probes`], [`measurements`] |
+//! | lacks the facts for one of the last five cases | probe the voters | [`probes`], [`measurements`] |
 //!
 //! An operator can also request a transfer. The protocol itself steps down if it sees a higher ballot, or hears no quorum
 //! for an election timeout ([`QuorumActivity`](crate::detector::QuorumActivity)). In the second case, a leader with a
@@ -27,6 +28,7 @@ mod slow_leader;
 mod stalled_applier;
 mod stalled_disk;
 mod transfer;
+mod trial;
 
 use consensus_api::{NodeId, Protocol, ProtocolInput};
 
@@ -45,6 +47,7 @@ pub(super) use self::slow_leader::SlowLeader;
 pub(super) use self::stalled_applier::ApplyWait;
 use self::stalled_disk::StalledDisk;
 pub(super) use self::transfer::{TransferReason, Transfers};
+pub(super) use self::trial::Trials;
 use super::ProtocolEngine;
 
 /// What a leader has observed after one step.
@@ -68,7 +71,7 @@ enum Decision {
     Stay,
     /// Probe all voters, and ask these voters to do the same.
     Probe(Vec<NodeId>),
-    /// Transfer the leadership to this voter, or else to the voter with the longest log.
+    /// Transfer the leadership to this voter, or else to the best successor.
     Transfer(TransferReason, Option<NodeId>),
     StepDown,
 }
@@ -153,7 +156,8 @@ impl<P: Protocol> ProtocolEngine<P> {
             return self.placement.forget_candidates();
         }
         let interval = self.config.timing.election_timeout / placement::CHECKS_PER_TIMEOUT;
-        observations.faster_leader = self.observe_slow_leader(&status.membership, interval);
+        observations.faster_leader =
+            self.observe_trial(&status).or_else(|| self.observe_slow_leader(&status.membership, interval));
         let view = ClusterView {
             config: &self.config,
             members: &status.membership,

@@ -52,6 +52,8 @@ impl<P: Protocol> ProtocolEngine<P> {
             Probe::Clock(log_time) => self.on_clock_reading(from, log_time),
             Probe::Confirm(index) => self.on_confirm(from, index),
             Probe::Confirmed(index) => self.on_confirmed(from, index),
+            Probe::Trial(commit_time) => self.on_trial(from, commit_time),
+            Probe::TrialFailed => self.on_trial_failed(from),
             Probe::Measure(request) => self.on_measure(from, request),
             Probe::Measurement(measurement) => self.on_measurement(from, *measurement),
             Probe::Request { sent_at_micros, probes_voters } => {

@@ -5,7 +5,8 @@
 //! - it has the leader's priority, and its [score](super::score) is both 15 % and 5 ms lower;
 //! - it has applied the entries that were committed about an election timeout ago;
 //! - its disk is not clearly slower than the leader's disk;
-//! - it reaches an election quorum, and every voter that the leader reaches.
+//! - it reaches an election quorum, and every voter that the leader reaches;
+//! - it has not failed a [trial](super::trial) recently.
 //!
 //! The waits are those of [placement](super::placement): short if the leader's commits are much slower than the candidate's
 //! would be, and otherwise long.
@@ -37,6 +38,7 @@ const FIRST_PAUSE_TIMEOUTS: u32 = 8;
 const PAUSE_GROWTH: u32 = 4;
 /// The pause grows up to this transfer, to 2,048 election timeouts.
 const TRANSFERS_MAX: u32 = 5;
+pub(super) const PAUSE_TIMEOUTS_MAX: u32 = FIRST_PAUSE_TIMEOUTS * PAUSE_GROWTH.pow(TRANSFERS_MAX - 1);
 /// A series of transfers has ended once no transfer has followed for this many times the last pause.
 const SERIES_PAUSES: u32 = 8;
 /// Multi-Paxos needs three round trips for a transfer: for its open slots, to confirm them, and for `TimeoutNow`.
@@ -114,8 +116,10 @@ impl<P: Protocol> ProtocolEngine<P> {
         {
             return None;
         }
+        let until = now + peer.round_trip().max(own.commit).saturating_mul(TRANSFER_ROUND_TRIPS);
         self.slow_leader.record_transfer(now, timeout);
-        Some((best, now + peer.round_trip().max(own.commit).saturating_mul(TRANSFER_ROUND_TRIPS)))
+        self.begin_trial(best, own.commit);
+        Some((best, until))
     }
 
     /// Returns the leader's score, and the candidates with their scores.
@@ -150,6 +154,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         let me = self.config.node;
         let reaches = |voter| voter == node || voter == me || state.round_trips.contains_key(&voter);
         members.is_voter(node)
+            && !self.trials.has_failed(node, self.now)
             && members.priority(node) == members.priority(me)
             && state.applied >= state.request.must_have_applied
             && !CLEARLY_SLOWER.is_exceeded(state.disk_latency, self.disk.median_latency())

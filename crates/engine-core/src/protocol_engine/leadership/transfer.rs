@@ -52,8 +52,7 @@ impl Transfers {
 }
 
 impl<P: Protocol> ProtocolEngine<P> {
-    /// Transfers leadership to `to`, or else to the active voter with the longest log (the lowest id breaks a tie).
-    /// Does nothing if `to` is this node.
+    /// Transfers leadership to `to`, or else to the best successor. Does nothing if `to` is this node.
     pub(crate) fn begin_transfer(&mut self, reason: TransferReason, to: Option<NodeId>) -> Result<(), Rejection> {
         self.check_not_transferring()?;
         let to = match to {
@@ -89,11 +88,17 @@ impl<P: Protocol> ProtocolEngine<P> {
         Ok(())
     }
 
-    /// Returns the active voter with the longest log. A voter that has just failed to take over is the last choice.
+    /// Returns the best successor among the active voters that keep up: by priority, then by the length of the log, then by
+    /// the lowest id. A voter that has just failed to take over is the last choice.
     fn successor(&self) -> Option<NodeId> {
         let (status, failed) = (self.protocol.status(), self.transfers.failed);
         let voters = status.membership.voters.iter().copied().filter(|node| self.protocol.is_active(*node));
-        voters.max_by_key(|node| (Some(*node) != failed, status.progress.get(node).copied(), Reverse(*node)))
+        voters.max_by_key(|node| {
+            let progress = status.progress.get(node).copied();
+            let priority =
+                (progress >= Some(self.placement.earlier_commit())).then(|| status.membership.priority(*node));
+            (Some(*node) != failed, priority, progress, Reverse(*node))
+        })
     }
 
     /// During a transfer, rejects requests and names the successor.
