@@ -36,6 +36,16 @@ use crate::figure::Figure;
 
 const ROUNDS_DEFAULT: usize = 5;
 const ROUNDS_MAX: usize = 1000;
+/// The options that [`Plan::protocol_only`] sets. `docs/engines.md` has the same table.
+pub(crate) const PROTOCOL_ONLY: [(&str, OptionValueReply); 7] = [
+    ("admission", OptionValueReply::Bool(false)),
+    ("shared-entries", OptionValueReply::Bool(false)),
+    ("message-bytes-max", OptionValueReply::Number(1)),
+    ("replace-slow-leader", OptionValueReply::Bool(false)),
+    ("slow-disk-handover", OptionValueReply::Bool(false)),
+    ("crash-hints", OptionValueReply::Bool(false)),
+    ("coordinator-fallback", OptionValueReply::Bool(false)),
+];
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -62,6 +72,10 @@ pub(crate) struct Plan {
     /// protocol as the cause of a difference, as it does among the built-in engines.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub same_but_protocol: Vec<String>,
+    /// Whether the engines run without the shared mechanisms that are not part of a protocol: admission, shared entries,
+    /// batches, leader placement, crash hints and the kit's fallback. The options of a case or a subject override this.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub protocol_only: bool,
     /// The number of rounds, from 1 to 1,000. By default it is 5, or the number that `primary` needs. An interval needs
     /// three rounds.
     pub rounds: Option<usize>,
@@ -233,6 +247,9 @@ impl Plan {
         let mut plan: Plan = expand::expand(text.parse()?)?.try_into()?;
         if plan.cases.iter().any(|case| case.derived.is_some()) {
             return Err("a case has no field derived; remove it".into());
+        }
+        for case in plan.cases.iter_mut().filter(|_| plan.protocol_only) {
+            PROTOCOL_ONLY.into_iter().for_each(|(name, off)| _ = case.options.entry(name.to_owned()).or_insert(off));
         }
         plan.cases = regions::with_derived(&plan.cases);
         for path in plan.subjects.iter_mut().flat_map(|it| [&mut it.program, &mut it.generator]).flatten() {

@@ -11,7 +11,7 @@ use std::process::Command;
 use compare::BoxError;
 use serde::{Deserialize, Serialize};
 
-use crate::plan::{Case, Plan, Subject};
+use crate::plan::{Case, PROTOCOL_ONLY, Plan, Subject};
 
 /// Where `scripts/get-etcd` puts etcd.
 const ETCD_PATH: &str = "target/etcd/etcd";
@@ -71,6 +71,8 @@ impl Programs {
         }
         let mut unknown: BTreeSet<&String> = plan.cases.iter().flat_map(|case| case.options.keys()).collect();
         let has_case_options = !unknown.is_empty();
+        // Each of these options may belong to other engines than those of the plan.
+        unknown.retain(|option| !(plan.protocol_only && PROTOCOL_ONLY.iter().any(|(name, _)| name == option)));
         for subject in &plan.subjects {
             let (path, Subject { name, engine, options, .. }) = (self.path_of(subject).to_owned(), subject);
             let fetch = format!("run scripts/get-{engine}, or set program");
