@@ -34,7 +34,8 @@ pub(super) struct Waiting<T: Target> {
     pub(super) bytes: usize,
     pub(super) reply: oneshot::Sender<Replies<T::Reply>>,
     arrived_at: Instant,
-    /// The position in the order: whether the write has waited too long, and how many bytes each flow gets until it ends.
+    /// The position in the order: whether the write has waited too long, and how many bytes each flow gets until its
+    /// first command is served.
     rank: (bool, usize),
 }
 
@@ -94,8 +95,19 @@ impl<T: Target> Backlog<T> {
         }
     }
 
-    pub(super) fn pop(&mut self) -> Option<Waiting<T>> {
-        self.writes.pop_front()
+    /// Takes the first write whose caller still waits.
+    pub(super) fn pop(&mut self, now: Instant) -> Option<Waiting<T>> {
+        loop {
+            let waiting = self.writes.pop_front()?;
+            if !waiting.reply.is_closed() {
+                return Some(waiting);
+            }
+            self.on_given_up(&waiting, now);
+        }
+    }
+
+    fn on_given_up(&mut self, waiting: &Waiting<T>, now: Instant) {
+        self.patience = self.patience.max(Some((now - waiting.arrived_at, now)));
     }
 
     pub(super) fn put_back(&mut self, waiting: Waiting<T>) {
@@ -116,12 +128,12 @@ impl<T: Target> Backlog<T> {
         self.next_sweep = now + SWEEP_INTERVAL;
         self.patience.take_if(|(_, at)| now - *at >= PRESSURE_MEMORY);
         let mut kept = Vec::with_capacity(self.writes.len());
-        for waiting in self.writes.drain(..) {
+        for waiting in std::mem::take(&mut self.writes) {
             if waiting.write.class == Class::Urgent || !(waiting.reply.is_closed() || waiting.is_overdue(now)) {
                 kept.push(waiting);
                 continue;
             }
-            self.patience = self.patience.max(Some((now - waiting.arrived_at, now)));
+            self.on_given_up(&waiting, now);
             if !waiting.reply.is_closed() {
                 refuse(waiting);
             }
@@ -142,8 +154,8 @@ impl<T: Target> Backlog<T> {
                 let served = before.get(&waiting.write.flow).map_or(self.fair_bytes, |it| least.max(*it));
                 *self.served_bytes.entry(waiting.write.flow).or_insert(served)
             });
+            waiting.rank = (is_late(waiting), *end + waiting.write.commands.first().map_or(0, T::size_bytes));
             *end += waiting.bytes;
-            waiting.rank = (is_late(waiting), *end);
         }
         writes.sort_by_key(|waiting| waiting.rank);
     }

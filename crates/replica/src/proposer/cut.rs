@@ -116,10 +116,7 @@ pub(super) fn cut<T: Target>(
     now: Instant,
 ) -> Vec<Batch<T>> {
     let (mut batches, mut taken, mut entries) = (Vec::<Batch<T>>::new(), Load::default(), 0);
-    while let Some(waiting) = backlog.pop() {
-        if waiting.reply.is_closed() {
-            continue;
-        }
+    while let Some(waiting) = backlog.pop(now) {
         if waiting.write.deadline <= now {
             waiting.refuse(target, full_queue, now);
             continue;

@@ -28,11 +28,12 @@ const UNSERVED_MAX: Duration = Duration::from_secs(2);
 /// Under pressure, one cut takes at most one part in this many of the window, so that the stages of replication overlap.
 const CUTS_PER_WINDOW: f64 = 4.0;
 
-/// Any link takes the minimum at once (RFC 6928), and the initial size is QUIC's initial window. The bytes at most double,
-/// because a queue at another node is reported only a round later.
-const BYTES: Scale = Scale { min: 16_384.0, initial: 262_144.0, growth_max: 2.0 };
-/// The state machine is at this node, so its wait is known at once, and the limit may grow faster.
-const COMMANDS_GROWTH_MAX: f64 = 16.0;
+/// A limit at most doubles in a round, because the free capacity of a long path is known only a round later.
+const GROWTH_MAX: f64 = 2.0;
+/// Any link takes the minimum at once (RFC 6928), and the initial size is QUIC's initial window.
+const BYTES: Scale = Scale { min: 16_384.0, initial: 262_144.0, idle_growth_max: GROWTH_MAX };
+/// The state machine is at this node, and its wait shows what a command costs. So this limit may grow faster.
+const COMMANDS_IDLE_GROWTH_MAX: f64 = 16.0;
 
 /// An amount of work.
 #[derive(Clone, Copy, Debug, Default)]
@@ -86,7 +87,8 @@ pub(super) enum Ending {
 struct Scale {
     min: f64,
     initial: f64,
-    growth_max: f64,
+    /// The maximum growth in a round while the queue has not been full recently.
+    idle_growth_max: f64,
 }
 
 /// The limit on the bytes or on the commands.
@@ -141,7 +143,8 @@ impl Limit {
     /// Handles an applied entry, which was admitted in `round` with this amount in flight.
     fn grow(&mut self, wait: Duration, round: u64, in_flight: usize) {
         if wait <= WAIT_TARGET && round >= self.shrunk_before {
-            let factor = WAIT_TARGET.div_duration_f64(wait).min(self.scale.growth_max);
+            let growth_max = if self.full.is_some() { GROWTH_MAX } else { self.scale.idle_growth_max };
+            let factor = WAIT_TARGET.div_duration_f64(wait).min(growth_max);
             self.size = self.size.max(in_flight as f64 * factor + self.increment());
         }
     }
@@ -183,7 +186,11 @@ impl Window {
             bytes_max: limits.uncommitted_bytes_max,
             entries: 0,
             bytes: Limit::new(BYTES),
-            commands: Limit::new(Scale { min: 1.0, initial: initial_commands as f64, growth_max: COMMANDS_GROWTH_MAX }),
+            commands: Limit::new(Scale {
+                min: 1.0,
+                initial: initial_commands as f64,
+                idle_growth_max: COMMANDS_IDLE_GROWTH_MAX,
+            }),
             round: 0,
             unserved_since: None,
             has_timed_out: false,
