@@ -15,6 +15,8 @@ pub struct EngineInfo {
     pub reads: &'static [ReadMode],
     /// The options that the engine reads from [`EngineConfig::options`](crate::EngineConfig::options).
     pub options: &'static [EngineOption],
+    /// The names of the options that all engines share, and that would have no effect on this engine. A node refuses them.
+    pub ignored_options: &'static [&'static str],
     /// Whether quorums follow [`EngineConfig::write_quorum`](crate::EngineConfig::write_quorum). If not, a node starts
     /// only with majorities.
     pub has_flexible_quorums: bool,
@@ -45,6 +47,7 @@ impl EngineInfo {
             name: EngineName::new(name),
             reads: &[ReadMode::Index, ReadMode::Log],
             options: &[],
+            ignored_options: &[],
             has_flexible_quorums: false,
             appends_at_any_node: false,
             has_independent_slots: false,
@@ -83,7 +86,7 @@ impl EngineSet {
         EngineSet { engines, shared_options: &[], first: 0 }
     }
 
-    /// Sets the options that have an effect with every engine of the set.
+    /// Sets the options that each engine of the set has, unless it [ignores](EngineInfo::ignored_options) them.
     pub const fn with_shared_options(self, shared_options: &'static [EngineOption]) -> EngineSet {
         EngineSet { shared_options, ..self }
     }
@@ -149,12 +152,14 @@ impl EngineSet {
 
     /// Returns the options that a node accepts: those of all engines, since each may run after a switch.
     pub fn options(&self) -> Vec<EngineOption> {
-        options::union(self.iter().flat_map(|engine| engine.options).chain(self.shared_options))
+        let is_used = |option: &&EngineOption| self.iter().any(|engine| !engine.ignored_options.contains(&option.name));
+        options::union(self.iter().flat_map(|engine| engine.options).chain(self.shared_options.iter().filter(is_used)))
     }
 
     /// Returns the options that have an effect while the first engine runs.
     pub fn first_options(&self) -> Vec<EngineOption> {
-        options::union(self.first().options.iter().chain(self.shared_options))
+        let is_used = |option: &&EngineOption| !self.first().ignored_options.contains(&option.name);
+        options::union(self.first().options.iter().chain(self.shared_options.iter().filter(is_used)))
     }
 }
 
@@ -179,6 +184,14 @@ mod tests {
         assert_eq!([0, 1, 2].map(|position| set.in_era(Era::FIRST.next(position)).name), names);
         assert_eq!(names.map(|name| set.position_of(name)), [Some(0), Some(1), Some(2)]);
         assert_eq!(set.position_of(EngineName::new("d")), None);
+    }
+
+    #[test]
+    fn a_node_refuses_a_shared_option_that_all_its_engines_ignore() {
+        const IGNORING: EngineInfo = EngineInfo { ignored_options: &["shared"], ..EngineInfo::new("d") };
+        assert_eq!(EngineSet::new(&[IGNORING]).with_shared_options(&[SHARED]).options(), []);
+        let set = EngineSet::new(const { &[IGNORING, EngineInfo::new("e")] }).with_shared_options(&[SHARED]);
+        assert_eq!((set.options(), set.first_options()), (vec![SHARED], vec![]));
     }
 
     #[test]

@@ -77,6 +77,7 @@ impl<R: Rules> Protocol for Kit<R> {
         has_flexible_quorums: false,
         has_independent_slots: true,
         has_terms: false,
+        ignored_options: &[consensus_api::INFLIGHT_MESSAGES_MAX.name],
         options: Self::OPTIONS.split_at(R::INFO.options.len() + R::INFO.appends_at_any_node as usize).0,
         ..R::INFO
     }];

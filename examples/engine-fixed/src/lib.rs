@@ -77,7 +77,10 @@ const IN_FLIGHT_MAX: u64 = 1024;
 impl Protocol for FixedLeaderProtocol {
     type Message = Message;
 
-    const ENGINES: &'static [EngineInfo] = &[EngineInfo::new("fixed")];
+    const ENGINES: &'static [EngineInfo] = &[EngineInfo {
+        ignored_options: &["inflight-messages-max", "crash-hints", "replace-slow-leader", "slow-disk-handover"],
+        ..EngineInfo::new("fixed")
+    }];
 
     fn recover(config: EngineConfig, mut recovered: Recovered, now: MonoTime) -> Result<Self, EngineError> {
         let membership = recovered.membership.latest.clone();

@@ -68,8 +68,11 @@ pub struct OmniPaxosProtocol {
 impl Protocol for OmniPaxosProtocol {
     type Message = Message;
 
-    const ENGINES: &'static [EngineInfo] =
-        &[EngineInfo { options: &[engine_core::CHECK_QUORUM], ..EngineInfo::new("omni") }];
+    const ENGINES: &'static [EngineInfo] = &[EngineInfo {
+        options: &[engine_core::CHECK_QUORUM],
+        ignored_options: &["inflight-messages-max", "crash-hints", "replace-slow-leader", "slow-disk-handover"],
+        ..EngineInfo::new("omni")
+    }];
 
     fn recover(config: EngineConfig, recovered: Recovered, now: MonoTime) -> Result<Self, EngineError> {
         let membership = recovered.membership.latest.clone();

@@ -79,6 +79,7 @@ impl Protocol for RaftRsProtocol {
     const ENGINES: &'static [EngineInfo] = &[EngineInfo {
         has_terms: true,
         options: &[engine_core::PRE_VOTE, engine_core::CHECK_QUORUM],
+        ignored_options: &["crash-hints"],
         ..EngineInfo::new("raft-rs")
     }];
 
