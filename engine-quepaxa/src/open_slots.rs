@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use consensus_api::{Entries, Limits, LogIndex, Membership, NodeId, SharedEntry, majority};
+use consensus_api::{Entries, Entry, Limits, LogIndex, Membership, NodeId, SharedEntry, majority};
 
 /// The consecutive slots from the first undecided slot to the leader's last slot.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -26,7 +26,10 @@ struct OpenSlot {
 
 /// Returns how many bytes of values the leader may have in flight to one peer.
 pub(crate) fn inflight_bytes_max(limits: &Limits) -> usize {
-    limits.inflight_bytes_max.min(limits.inflight_messages_max.saturating_mul(limits.message_bytes_max))
+    // Without batches, a message is as large as its one entry, so the number of messages says nothing about the bytes.
+    let message_bytes =
+        if limits.message_bytes_max < Entry::FLAT_BYTES { usize::MAX } else { limits.message_bytes_max };
+    limits.inflight_bytes_max.min(limits.inflight_messages_max.saturating_mul(message_bytes))
 }
 
 impl OpenSlots {
