@@ -281,7 +281,7 @@ ReproposeOpenSlots(n) ==
 
 MayPropose(s) == s.role = "leader" /\ NextSlot(s) > InheritedThrough(s)
 
-\* queued_proposals.rs
+\* `append` in lib.rs
 MayIntroduce(s) == MayPropose(s) /\ s.established
 ProposeOrQueue(n, c) == MayIntroduce(node[n]) /\ ProposeNext(n, [Noop EXCEPT !.command = c])
 

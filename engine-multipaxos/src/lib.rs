@@ -84,7 +84,6 @@
 //! new_leader.rs          voiding the values that a new leader has passed over
 //! replication.rs         the leader: phase 2
 //! open_slots.rs          who has accepted what
-//! queued_proposals.rs    commands that wait for a slot
 //! follower.rs            the follower: accepts values, acknowledges them
 //! catch_up.rs            fetching values from other nodes
 //! log_reads.rs           sending values to other nodes
@@ -119,7 +118,6 @@ mod prepare_new_config;
 mod prepare_phase;
 mod projection;
 mod promises;
-mod queued_proposals;
 mod reads;
 mod recovery;
 mod replication;
@@ -243,7 +241,15 @@ impl Protocol for MultiPaxosProtocol {
     }
 
     fn append(&mut self, payload: Payload, log_time: LogTime) -> Result<(), Rejection> {
-        self.propose_or_queue(payload, log_time)
+        if !matches!(self.role, RoleState::Leader(_)) {
+            return Err(Rejection::NotLeader { leader: self.leader() });
+        }
+        // A leader has no slot until it is established, or while a membership change fills the window.
+        if !self.is_established() || !self.may_propose() {
+            return Err(Rejection::Busy);
+        }
+        self.propose_next(payload, log_time);
+        Ok(())
     }
 
     fn take_output(&mut self) -> ProtocolOutput<Message> {

@@ -230,7 +230,6 @@ impl MultiPaxosProtocol {
         self.drop_removed_peers();
         self.check_new_config();
         self.repropose_open_slots();
-        self.propose_queued();
         self.start_deferred_reads();
     }
 

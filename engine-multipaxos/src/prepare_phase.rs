@@ -32,7 +32,7 @@ use engine_core::reads::ReadQueue;
 use crate::MultiPaxosProtocol;
 use crate::message::{Message, Prepare, Promise};
 use crate::open_slots::OpenSlots;
-use crate::role::{Leader, QueuedProposals, RoleState};
+use crate::role::{Leader, RoleState};
 
 /// The maximum size in bytes of the values in a promise, and also of its ranges. On a link of 10 Mbit/s each takes 26
 /// ms.
@@ -238,7 +238,6 @@ impl MultiPaxosProtocol {
             heartbeat_due: false,
             commit_notice: CommitNotice::default(),
             open: OpenSlots::after(chosen_through),
-            queued: QueuedProposals::default(),
             promises,
             prepared_config: self.latest().version,
             transfer: None,

@@ -28,7 +28,6 @@ struct LeaderProjection {
     inherited_through: LogIndex,
     /// The inherited values that are not proposed again yet.
     inherited: Vec<(LogIndex, Ballot)>,
-    queued: usize,
     round: u64,
     deferred_reads: Vec<u64>,
 }
@@ -40,7 +39,6 @@ impl LeaderProjection {
             next_slot: leader.open.next(),
             inherited_through: leader.inherited_through,
             inherited: leader.promises.reported.iter().map(|(slot, entry)| (*slot, entry.ballot)).collect(),
-            queued: leader.queued.proposals.len(),
             round: leader.reads.round(),
             deferred_reads: leader.deferred_reads.clone(),
         }

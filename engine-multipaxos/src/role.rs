@@ -16,12 +16,10 @@
 //! A learner is a follower without a vote. It never campaigns, but without a leader it asks the voters which values are
 //! chosen.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::{
-    Ballot, BallotRange, HardState, LogIndex, LogTime, MonoTime, NodeId, Payload, Role, Timing, Votes, WriteId, codec,
-};
+use consensus_api::{Ballot, BallotRange, HardState, LogIndex, MonoTime, NodeId, Role, Timing, Votes, WriteId, codec};
 use engine_core::commit_notice::CommitNotice;
 use engine_core::detector::QuorumActivity;
 use engine_core::inflights::InFlight;
@@ -79,25 +77,11 @@ pub(crate) struct Leader {
     pub(crate) heartbeat_due: bool,
     pub(crate) commit_notice: CommitNotice,
     pub(crate) open: OpenSlots,
-    pub(crate) queued: QueuedProposals,
     /// The promises to its ballot, and the reported values that it has yet to propose again.
     pub(crate) promises: PromiseSet,
     /// The version of the latest configuration that has promised with a quorum.
     pub(crate) prepared_config: u64,
     pub(crate) transfer: Option<Transfer>,
-}
-
-/// A queue of commands that wait for a slot. The limits on uncommitted entries bound its size.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct QueuedProposals {
-    pub(crate) proposals: VecDeque<(Payload, LogTime)>,
-    pub(crate) bytes: usize,
-}
-
-impl QueuedProposals {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.proposals.is_empty()
-    }
 }
 
 /// What a leader knows of one peer.

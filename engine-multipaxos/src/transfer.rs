@@ -39,7 +39,7 @@ impl MultiPaxosProtocol {
         leader.transfer.take_if(|transfer| transfer.is_over(now));
         let Some(transfer) = &mut leader.transfer else { return };
         let Some(progress) = leader.peers.get(&transfer.to) else { return };
-        let is_idle = leader.open.is_empty() && leader.promises.reported.is_empty() && leader.queued.is_empty();
+        let is_idle = leader.open.is_empty() && leader.promises.reported.is_empty();
         if is_idle && progress.sent_chosen < chosen_through {
             // Asks at once whether the successor knows the end of the log, instead of waiting for the next interval.
             leader.heartbeat_at = now;

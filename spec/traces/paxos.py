@@ -338,7 +338,7 @@ class MultiPaxos(Translator):
         """A call proposes inherited values first, then no-ops, and then appended values."""
         leading, queue = self.after.leading, self.node.queue
         for slot in range(self.first_proposal(), leading["next_slot"]):
-            if leading["next_slot"] - slot > len(queue) - leading["queued"]:
+            if leading["next_slot"] - slot > len(queue):
                 self.step("ReproposeOpenSlots" if slot <= leading["inherited_through"] else "ProposeNoops")
             elif (value := queue.popleft())["version"]:
                 self.step("ChangeMembership", voters=value["voters"])
