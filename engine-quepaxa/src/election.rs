@@ -99,9 +99,10 @@ impl QuePaxaProtocol {
         self.learner.end_epoch();
         self.displaced.clear();
         if self.is_member() {
-            self.commands.restart();
+            self.commands.resend_where(|_| true);
         } else {
-            self.commands.abandon();
+            self.commands.remove_where(|_| true);
+            self.fence_wait = None;
         }
         self.observe_epoch(epoch);
         let is_named =
@@ -134,7 +135,7 @@ impl QuePaxaProtocol {
     /// Stops leading for the rest of the epoch, and tells the peers.
     pub(crate) fn step_down(&mut self) {
         if self.leader.take().is_some() {
-            self.commands.restart();
+            self.commands.resend_where(|_| true);
             self.heartbeat_at = self.now;
         }
     }

@@ -157,6 +157,8 @@ pub struct QuePaxaProtocol {
     large_commands: LargeCommands,
     leader: Option<Leader>,
     commands: Commands,
+    // When the node was last isolated, while its proposer waits for the leader to decide a fence.
+    fence_wait: Option<MonoTime>,
     displaced: Displaced,
     delay: HedgingDelay,
     election: Election,
@@ -315,7 +317,7 @@ impl Protocol for QuePaxaProtocol {
     }
 
     fn undecided_commands(&self) -> Vec<(RequestId, Serial)> {
-        self.commands.serials().collect()
+        self.commands.serials()
     }
 
     /// Serves [`ReadMode::Index`] as a quorum read. A node that is isolated keeps the mode, so that the read is rejected
@@ -350,6 +352,8 @@ impl QuePaxaProtocol {
             Body::Query(nonce) => self.on_query(from, nonce),
             Body::Report(nonce) => self.on_report(from, nonce),
             Body::Forward(values) => self.on_forward(from, values),
+            Body::ForwardQuery(ids) => self.on_forward_query(from, ids),
+            Body::ForwardReport(missing) => self.on_forward_report(from, missing),
             Body::TimeoutNow => self.on_timeout_now(from, progress),
             Body::Claim(boot) => self.on_claim(from, boot, progress),
             Body::Heartbeat(state, sent_at_micros) => {
@@ -386,7 +390,7 @@ impl QuePaxaProtocol {
         self.update_fence_wait();
         self.leader.iter_mut().for_each(Leader::begin_slice);
         loop {
-            self.resend_lost_commands();
+            self.query_late_commands();
             self.send_commands();
             self.check_hedge_timer();
             self.check_read_wait_timer();

@@ -6,6 +6,7 @@
 //! | any step of any slots | [`Body::Record`] | [`Body::Recorded`] or [`Body::Missing`], later [`Body::Decided`] |
 //! | finding lost requests | [`Body::Query`] | [`Body::Report`] |
 //! | commands for the leader | [`Body::Forward`] | |
+//! | which of them are lost | [`Body::ForwardQuery`] | [`Body::ForwardReport`] |
 //! | proposing a large command again | any message with [`Message::omitted`] | [`Body::Lacks`], if it fails |
 //! | a change of leader | [`Body::TimeoutNow`] | [`Body::Claim`] |
 //! | liveness, progress and round trips | [`Body::Heartbeat`] | [`Body::HeartbeatReply`] |
@@ -115,6 +116,10 @@ pub enum Body {
     ReadReport(ReadReport),
     /// Responds to a message that the sender has dropped, because it lacks these [omitted](Message::omitted) commands.
     Lacks(Vec<RequestId>),
+    /// Asks the leader which of these forwarded commands it lacks. It follows them on their lane, and through their relay.
+    ForwardQuery(Vec<RequestId>),
+    /// Responds to a `ForwardQuery` with the commands that the leader lacks, if there are any.
+    ForwardReport(Vec<RequestId>),
 }
 
 /// Identifies a request among all requests of its kind that a node has ever sent.
@@ -280,7 +285,7 @@ impl Body {
             | Body::TimeoutNow
             | Body::LearnRequest(_) => Lane::Replication,
             Body::Learned(_) => Lane::CatchUp,
-            Body::Forward(..) => Lane::Requests,
+            Body::Forward(_) | Body::ForwardQuery(_) | Body::ForwardReport(_) => Lane::Requests,
             Body::Record(_)
             | Body::Recorded(_)
             | Body::Missing(..)

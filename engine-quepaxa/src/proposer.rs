@@ -189,7 +189,7 @@ impl QuePaxaProtocol {
     /// Starts slots, sends requests, and processes the responses of this node's recorder. Returns whether there was
     /// anything to do.
     pub(crate) fn run_proposer(&mut self) -> bool {
-        if self.commands.fence_wait.is_some() {
+        if self.fence_wait.is_some() {
             return false;
         }
         self.start_slots();

@@ -46,6 +46,7 @@ impl QuePaxaProtocol {
             large_commands: Default::default(),
             displaced: Default::default(),
             commands: Default::default(),
+            fence_wait: None,
             delay: HedgingDelay::new(options::hedging_delay(&config.options), &config.timing),
             election: Default::default(),
             disk: Default::default(),

@@ -23,6 +23,7 @@ use consensus_api::{
 use engine_core::commit_notice::CommitNotice;
 use engine_core::forwarding::RequestDedup;
 use engine_core::leader_transfer::Transfer;
+use engine_core::log_writer::SLICE_ENTRIES;
 
 use crate::QuePaxaProtocol;
 use crate::log::Slot;
@@ -32,9 +33,6 @@ use crate::proposal::{Proposal, Value};
 
 /// A link is congested if a run is in flight for this many queries. A leader counts one in each heartbeat interval.
 const CONGESTED_QUERIES: u64 = 20;
-/// The number of slots that a leader fills in one step. A new leader may get thousands of commands at once. If it proposed
-/// them in one step, it could miss its heartbeats and be replaced, and so could each successor.
-const SLICE_SLOTS: usize = 256;
 
 /// The state of the process that leads the current epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -158,7 +156,7 @@ impl Leader {
 
     /// Returns when the leader needs its next step. After a full slice that is at once, so the rest waits for no sync.
     pub(crate) fn deadline(&self, now: MonoTime) -> MonoTime {
-        if self.in_slice == SLICE_SLOTS { now + Duration::from_micros(1) } else { self.commit_notice.deadline() }
+        if self.in_slice == SLICE_ENTRIES { now + Duration::from_micros(1) } else { self.commit_notice.deadline() }
     }
 
     /// Returns whether the queue takes another value that is not a command of this node.
@@ -197,6 +195,11 @@ impl Leader {
                 self.enqueue(value);
             }
         }
+    }
+
+    /// Returns whether a forwarded command was queued in this epoch.
+    pub(crate) fn has_queued(&self, id: RequestId) -> bool {
+        self.forwarded.contains(id)
     }
 
     /// Closes the first undecided slot, which has decided `decided`. The leader's value is queued again if it has lost.
@@ -288,7 +291,7 @@ impl QuePaxaProtocol {
         let Some(leader) = &mut self.leader else { return false };
         let mut entries = Vec::new();
         while leader.last_slot.is_none()
-            && leader.in_slice < SLICE_SLOTS
+            && leader.in_slice < SLICE_ENTRIES
             && leader.open.has_capacity(&self.config.limits)
         {
             let slot = leader.open.next();

@@ -12,6 +12,7 @@ use std::time::Duration;
 use consensus_api::{Ballot, LogIndex, MonoTime, NodeId, Role};
 
 use crate::QuePaxaProtocol;
+use crate::hedging::is_sent;
 use crate::latency::RoundTrips;
 use crate::message::{Body, Message, NodeState, Nonce};
 
@@ -160,7 +161,7 @@ impl QuePaxaProtocol {
         self.leader_expires_at = if state.leads { self.now + self.config.timing.election_timeout } else { self.now };
         // The leader drops commands that arrive before it has entered its epoch.
         if state.leads && std::mem::replace(&mut self.leader_heard_in, epoch) != epoch {
-            self.commands.resend();
+            self.commands.resend_where(is_sent);
         }
     }
 

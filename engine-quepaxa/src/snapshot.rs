@@ -40,8 +40,8 @@ impl QuePaxaProtocol {
         }
         let epoch = self.log.epoch();
         self.log.install(base, membership);
-        self.commands.remove_decided(duplicates);
-        self.commands.restart();
+        self.commands.on_snapshot(duplicates);
+        self.commands.resend_where(|_| true);
         self.step_down();
         self.catch_up.on_snapshot_installed();
         // A late reply that the slots are compacted would pause the next fetch.

@@ -47,6 +47,8 @@ class QuePaxa(Translator):
         "Heartbeat": "only its progress counts",
         "HeartbeatReply": "only its progress counts",
         "Forward": "any node may propose any command",
+        "ForwardQuery": "it only repeats a Forward",
+        "ForwardReport": "it only repeats a Forward",
         "TimeoutNow": "the leader may propose a claim at any time",
         "Claim": "the leader may propose a claim at any time",
         "Query": "it only finds lost requests, and a request may arrive many times",

@@ -268,6 +268,11 @@ impl RequestDedup {
         true
     }
 
+    /// Returns whether the id is known to have been seen. The result is false for an id that is forgotten.
+    pub fn contains(&self, id: RequestId) -> bool {
+        self.get(id).is_some()
+    }
+
     /// Records that the command of an id that was seen is appended.
     pub fn mark_appended(&mut self, id: RequestId) {
         self.latest_process(id).seen.entry(id.sequence).and_modify(|is_appended| *is_appended = true);
@@ -275,8 +280,12 @@ impl RequestDedup {
 
     /// Returns whether the command is known to be appended. The result is false for an id that is forgotten.
     pub fn is_appended(&self, id: RequestId) -> bool {
-        let process = self.origins.get(&id.origin).and_then(|all| all.iter().find(|process| process.boot == id.boot));
-        process.is_some_and(|process| process.seen.get(&id.sequence) == Some(&true))
+        self.get(id) == Some(true)
+    }
+
+    fn get(&self, id: RequestId) -> Option<bool> {
+        let process = self.origins.get(&id.origin)?.iter().find(|process| process.boot == id.boot)?;
+        process.seen.get(&id.sequence).copied()
     }
 
     /// Moves the process of `id` to the front of its node's list, and returns it.

@@ -13,6 +13,7 @@
 //! | concern | modules |
 //! | --- | --- |
 //! | the log in memory | [`entry_cache`], [`log_writer`], [`membership_log`], [`sequential_log`] |
+//! | the commands of a node that proposes by itself | [`outbox`] |
 //! | replication | [`inflights`], [`commit_notice`] |
 //! | elections | [`election_guard`], [`detector`], [`leader_transfer`] |
 //! | linearizable reads | [`reads`], [`lease`], [`quorum_reads`] |
@@ -33,6 +34,7 @@ pub mod local_reads;
 pub mod log_clock;
 pub mod log_writer;
 pub mod membership_log;
+pub mod outbox;
 pub mod probe;
 pub mod protocol_engine;
 pub mod quorum_reads;

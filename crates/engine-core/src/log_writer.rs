@@ -15,6 +15,10 @@ use consensus_api::{Entries, LogIndex, Record, SharedEntry, Write, WriteId};
 
 use crate::record_list::split_before;
 
+/// The number of waiting entries that a node appends in one step. A new leader may get thousands of commands at once. If it
+/// appended them together, it could miss its heartbeats and be replaced, and so could each successor.
+pub const SLICE_ENTRIES: usize = 256;
+
 /// An engine's pending write and its writes in flight.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct LogWriter {

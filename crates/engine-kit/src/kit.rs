@@ -1,6 +1,7 @@
 //! Implements [`Protocol`] for any [`Rules`]: dispatches the inputs, and runs the rules before each output.
 
 mod catch_up;
+mod commands;
 mod election;
 mod epoch;
 mod inbox;
@@ -24,10 +25,11 @@ use engine_core::detector::DiskActivity;
 use engine_core::quorum_reads::QuorumReads;
 
 use self::catch_up::CatchUp;
+pub use self::commands::COORDINATOR_FALLBACK;
+use self::commands::Commands;
 use self::election::Election;
 use self::inbox::Inbox;
 use self::membership::Members;
-pub use self::proposals::COORDINATOR_FALLBACK;
 use self::proposals::Proposals;
 use self::stall::StallTimer;
 use crate::context::{Context, Rules};
@@ -47,6 +49,7 @@ pub struct Kit<R: Rules> {
     // The commit index at which the rules have begun.
     rules_since: LogIndex,
     election: Election,
+    commands: Commands,
     proposals: Proposals,
     links: BTreeMap<NodeId, Link<Item<R::Message>>>,
     inbox: Inbox<R::Message>,
@@ -180,11 +183,11 @@ impl<R: Rules> Protocol for Kit<R> {
     }
 
     fn undecided_commands(&self) -> Vec<(RequestId, Serial)> {
-        self.proposals.own_serials()
+        self.commands.serials()
     }
 
     fn abandon_commands(&mut self, ids: &[RequestId], fence: RequestId) {
-        self.proposals.abandon(ids, fence, self.cx.committed());
+        self.replace_by_fence(ids, fence);
     }
 
     /// The rules may decide without the coordinator, so its commit index is no read index.
@@ -249,7 +252,7 @@ impl<R: Rules> Kit<R> {
         self.send_heartbeats();
         self.send_pre_votes();
         self.check_links();
-        self.check_forwarded();
+        self.query_late_commands();
         self.check_catch_up();
         self.check_stall();
     }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use consensus_api::{Ballot, Entries, Lane, LogIndex, LogTime};
+use consensus_api::{Ballot, Entries, Lane, LogIndex, LogTime, RequestId};
 use serde::{Deserialize, Serialize};
 
 use crate::value::Value;
@@ -77,6 +77,10 @@ pub(crate) enum Item<M> {
     Rules(M),
     /// A command that the coordinator is to propose.
     Forward(Value),
+    /// Asks the coordinator which of these forwarded commands it lacks.
+    ForwardQuery(Vec<RequestId>),
+    /// Responds to a query with the commands that the coordinator lacks, if there are any.
+    ForwardReport(Vec<RequestId>),
 }
 
 /// A message of a [link](crate::link).

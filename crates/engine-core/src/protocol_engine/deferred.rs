@@ -1,4 +1,4 @@
-//! The commands for which a leader has no slot yet.
+//! The commands for which a leader has no slot yet, because it is overloaded, new, or in a membership change.
 //!
 //! They wait in one FIFO queue, in which every node has places. If the leader rejected them, each free slot would go to
 //! the next command that arrives, and the leader's own clients would starve those of a distant follower. A node is
@@ -7,18 +7,16 @@
 //! A command that was sent more than once cannot be rejected to its client, so it may exceed its node's places, and
 //! there are further bytes that no new command can take from it.
 //!
-//! A new leader may get thousands of these commands at once. If it appended them in one step, it could miss its heartbeats
-//! and be replaced, and so could each successor. So it appends one slice for each completed write.
+//! A leader appends one [slice](SLICE_ENTRIES) of these commands for each completed write.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use consensus_api::{Entry, Limits, NodeId, Payload, Protocol, Rejection, RequestId};
 
 use super::ProtocolEngine;
-use super::kept_commands::State;
 use crate::forwarding::{AdminRequest, Proposal};
-
-const SLICE_COMMANDS: usize = 256;
+use crate::log_writer::SLICE_ENTRIES;
+use crate::outbox::State;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct DeferredCommands {
@@ -105,10 +103,10 @@ impl<P: Protocol> ProtocolEngine<P> {
             let outcome = self.execute_admin(id, request);
             self.reject_if_failed(id, outcome);
         }
-        while self.deferred.in_slice < SLICE_COMMANDS {
+        while self.deferred.in_slice < SLICE_ENTRIES {
             if let Some(Proposal { id, data, serial, .. }) = self.kept.next_unsent() {
                 self.append(Payload::Hedged { id, data, serial })?;
-                self.kept.mark_sent(State::Appended);
+                self.kept.outbox.set_state(serial.number, State::Accepted);
             } else if let Some(proposal) = self.deferred.queue.front().cloned() {
                 self.append(Payload::Hedged { id: proposal.id, data: proposal.data.clone(), serial: proposal.serial })?;
                 self.deferred.queue.pop_front();

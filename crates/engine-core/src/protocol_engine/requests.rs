@@ -24,9 +24,9 @@ use consensus_api::{
     Ballot, Data, Lane, NodeId, Outgoing, Payload, Protocol, Rejected, Rejection, RequestId, Serial, WriteId,
 };
 
-use super::kept_commands::State;
 use super::{EngineMessage, ProtocolEngine};
 use crate::forwarding::{Forwarded, Proposal, RequestDedup};
+use crate::outbox::State;
 
 impl<P: Protocol> ProtocolEngine<P> {
     pub(super) fn on_propose(&mut self, id: RequestId, data: Data) {
@@ -43,15 +43,14 @@ impl<P: Protocol> ProtocolEngine<P> {
     fn keep_command(&mut self, id: RequestId, data: Data) -> Result<(), Rejection> {
         let (is_leader, era) = (self.is_leader(), self.leadership.ballot.era());
         self.kept.reserve(&self.config.limits, is_leader, |id| self.hedged.await_given_up(id, era))?;
-        let serial = self.kept.next_serial(self.apply_queue.committed());
-        let state = if self.is_leader() {
+        let committed = self.apply_queue.committed();
+        if is_leader {
+            let serial = self.kept.outbox.next_serial(committed);
             let proposal = Proposal { id, data: data.clone(), serial, is_repeated: false };
-            self.append_or_defer(proposal, self.kept.is_within(&self.config.limits))?;
-            State::Appended
-        } else {
-            State::Unsent
-        };
-        self.kept.push(id, data, serial, state);
+            self.append_or_defer(proposal, self.kept.outbox.has_capacity(&self.config.limits))?;
+        }
+        let number = self.kept.outbox.push(id, data, committed, ());
+        self.kept.outbox.set_state(number, if is_leader { State::Accepted } else { State::Unsent });
         Ok(())
     }
 
@@ -166,8 +165,10 @@ impl<P: Protocol> ProtocolEngine<P> {
     pub(super) fn forward_requests(&mut self) {
         let Some(leader) = self.leadership.leader.filter(|leader| *leader != self.config.node) else { return };
         let ballot = Ballot::new(self.leadership.ballot.round, leader);
-        let unsent =
-            std::iter::from_fn(|| self.kept.next_unsent().inspect(|_| self.kept.mark_sent(State::Sent(self.now))));
+        let sent = State::sent(leader, self.now);
+        let unsent = std::iter::from_fn(|| {
+            self.kept.next_unsent().inspect(|it| self.kept.outbox.set_state(it.serial.number, sent))
+        });
         let mut messages = Forwarded::proposals(ballot, unsent, self.config.limits.message_bytes_max);
         if !self.forward_queue.is_empty() {
             messages.extend(self.forward_queue.take(ballot));
@@ -177,7 +178,8 @@ impl<P: Protocol> ProtocolEngine<P> {
 
     /// Asks the leader about the commands that are late, since they or their rejections may have been lost.
     pub(super) fn query_late_commands(&mut self, leader: NodeId) {
-        let commands = self.kept.take_late(self.now, &self.config.timing);
+        let late = self.kept.outbox.take_late(self.now, &self.config.timing);
+        let commands = Vec::from_iter(late.into_iter().map(|(_, id, serial)| (id, serial)));
         if !commands.is_empty() {
             self.send_forwarded(
                 leader,

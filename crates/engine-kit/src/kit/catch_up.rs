@@ -127,6 +127,8 @@ impl<R: Rules> Kit<R> {
         if base > self.cx.committed() {
             self.cx.slots.skip_through(base);
             self.proposals.on_snapshot(base, duplicates);
+            self.commands.on_snapshot(duplicates);
+            self.complete_commands(None);
             if members.latest.version > self.config().version {
                 self.enter_config(members);
             } else if members.epoch != self.members.applied.epoch {

@@ -92,7 +92,7 @@ impl<R: Rules> Kit<R> {
     fn enter(&mut self, phase: Phase, coordinator: Option<NodeId>) {
         self.election.phase = phase;
         if std::mem::replace(&mut self.cx.coordinator, coordinator) != coordinator {
-            self.proposals.on_coordinator_changed();
+            self.on_coordinator_changed();
         }
     }
 

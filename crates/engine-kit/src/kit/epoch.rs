@@ -5,6 +5,7 @@
 //! void, and the rules begin anew. No node that knows the coordinator proposes anything else until then.
 
 use consensus_api::{AppliedMembership, Ballot, Epoch, LogTime, Payload};
+use engine_core::outbox::State;
 
 use super::Kit;
 use crate::context::Rules;
@@ -47,6 +48,7 @@ impl<R: Rules> Kit<R> {
         (self.rules, cx.held, cx.ready, self.links, self.inbox, self.loading) = Default::default();
         self.rules_since = cx.committed();
         self.proposals.retry_all();
+        self.commands.resend_where(|state| state != State::Accepted);
         self.send_heartbeats();
     }
 }

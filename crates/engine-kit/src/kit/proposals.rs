@@ -1,57 +1,34 @@
-//! Keeps each value until it is committed, and proposes it again if it loses its slot.
+//! Keeps each of the coordinator's values until it is committed, and proposes it again if it loses its slot.
 //!
 //! ```text
 //!   queued ──Rules::propose──▶ in a slot ──committed there──▶ done
-//!     ▲ └──▶ forwarded to the coordinator      │ another value is committed there
-//!     └──── not committed in time ◀────────────┘
+//!     ▲                            │ another value is committed there
+//!     └────────────────────────────┘
 //! ```
 //!
-//! If any node proposes, each node numbers its own commands, so that only one copy takes effect. All other values are the
-//! coordinator's, and it drops them with its role: their origins give them to its successor.
+//! The coordinator drops the values with its role: their origins give them to its successor.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
-use consensus_api::{
-    Data, DuplicateFilter, EngineOption, Limits, LogIndex, LogTime, MonoTime, NodeId, Payload, Rejection, RequestId,
-    Serial,
-};
+use consensus_api::{DuplicateFilter, Limits, LogIndex, LogTime, NodeId, Payload, Rejection, RequestId};
+use engine_core::forwarding::RequestDedup;
 
 use super::Kit;
 use crate::context::Rules;
-use crate::message::Item;
 use crate::value::Value;
-
-/// A command that has lost this many slots goes to the coordinator. A distant node could otherwise lose every race.
-const ATTEMPTS_MAX: u32 = 3;
-
-/// The option that the kit adds to a protocol in which any node proposes. The fallback is not part of such a protocol.
-pub const COORDINATOR_FALLBACK: EngineOption = EngineOption::optimisation(
-    "coordinator-fallback",
-    "A node sends a command that has lost three slots to the coordinator, so that it cannot lose for ever.",
-);
-
-#[derive(Debug)]
-struct Proposal {
-    value: Value,
-    /// The number, if this node has numbered the command.
-    number: Option<u64>,
-    attempts: u32,
-}
 
 #[derive(Debug, Default)]
 pub(super) struct Proposals {
     /// This node's current log time.
     pub(super) log_time: LogTime,
-    pending: BTreeMap<RequestId, Proposal>,
-    // Each pending value is in one of these three. The first two may also name values that are no longer pending.
+    pending: BTreeMap<RequestId, Value>,
+    // Each pending value is in one of these two. They may also name values that are no longer pending.
     queue: VecDeque<RequestId>,
     slots: BTreeMap<LogIndex, Vec<RequestId>>,
-    forwarded: BTreeMap<RequestId, MonoTime>,
     // The number and the size of each origin's pending values.
     usage: BTreeMap<NodeId, (usize, usize)>,
-    numbers: BTreeSet<u64>,
-    next_number: u64,
-    fence: Option<RequestId>,
+    // The commands that other nodes have forwarded to this coordinator, and that it has queued.
+    accepted: RequestDedup,
     change: Option<RequestId>,
     // The slot in which this coordinator has proposed its epoch, until that slot is committed.
     epoch_slot: Option<LogIndex>,
@@ -63,16 +40,8 @@ impl Proposals {
         self.change.filter(|id| self.pending.contains_key(id))
     }
 
-    pub(super) fn own_serials(&self) -> Vec<(RequestId, Serial)> {
-        let own = |proposal: &Proposal| match *proposal.value.payload {
-            Payload::Hedged { id, serial, .. } if proposal.number.is_some() => Some((id, serial)),
-            _ => None,
-        };
-        self.pending.values().filter_map(own).collect()
-    }
-
-    fn ids_where(&self, selects: impl Fn(&Proposal) -> bool) -> Vec<RequestId> {
-        self.pending.iter().filter(|(_, proposal)| selects(proposal)).map(|(id, _)| *id).collect()
+    pub(super) fn has_accepted(&self, id: RequestId) -> bool {
+        self.accepted.contains(id)
     }
 
     /// Checks the limits. They apply to each origin, so that the clients of one node cannot starve those of another.
@@ -85,35 +54,26 @@ impl Proposals {
         }
     }
 
-    fn push(&mut self, id: RequestId, value: Value, number: Option<u64>) {
+    pub(super) fn push(&mut self, id: RequestId, value: Value) {
         if !self.pending.contains_key(&id) {
             let (count, bytes) = self.usage.entry(id.origin).or_default();
             (*count, *bytes) = (*count + 1, *bytes + value.size_bytes());
-            self.pending.insert(id, Proposal { value, number, attempts: 0 });
+            self.pending.insert(id, value);
             self.queue.push_back(id);
         }
     }
 
-    fn push_own(&mut self, id: RequestId, data: Data, after: LogIndex) {
-        let number = self.next_number;
-        let serial = Serial { number, pending_from: self.numbers.first().copied().unwrap_or(number), after };
-        self.next_number += 1;
-        self.numbers.insert(number);
-        self.push(id, Value::new(Payload::Hedged { id, data, serial }, self.log_time), Some(number));
-    }
-
     fn remove(&mut self, id: RequestId) {
-        let Some(Proposal { value, number, .. }) = self.pending.remove(&id) else { return };
+        let Some(value) = self.pending.remove(&id) else { return };
         self.usage
             .entry(id.origin)
             .and_modify(|(count, bytes)| (*count, *bytes) = (*count - 1, *bytes - value.size_bytes()));
         self.usage.retain(|_, (count, _)| *count > 0);
-        self.forwarded.remove(&id);
-        number.inspect(|number| _ = self.numbers.remove(number));
     }
 
-    fn remove_where(&mut self, selects: impl Fn(&Proposal) -> bool) {
-        self.ids_where(selects).into_iter().for_each(|id| self.remove(id));
+    fn remove_where(&mut self, selects: impl Fn(&Payload) -> bool) {
+        let selected = self.pending.iter().filter(|(_, value)| selects(&value.payload)).map(|(id, _)| *id);
+        Vec::from_iter(selected).into_iter().for_each(|id| self.remove(id));
         self.queue.retain(|id| self.pending.contains_key(id));
         self.slots.values_mut().for_each(|ids| ids.retain(|id| self.pending.contains_key(id)));
     }
@@ -125,7 +85,7 @@ impl Proposals {
 
     /// Drops the commands that may have taken effect in a snapshot. The other values have lost their slots up to `base`.
     pub(super) fn on_snapshot(&mut self, base: LogIndex, duplicates: &DuplicateFilter) {
-        self.remove_where(|proposal| match *proposal.value.payload {
+        self.remove_where(|payload| match *payload {
             Payload::Hedged { id, serial, .. } => duplicates.refuses(id, serial),
             ref other => other.command().is_some(),
         });
@@ -133,28 +93,18 @@ impl Proposals {
         self.queue.extend(std::mem::replace(&mut self.slots, later).into_values().flatten());
     }
 
-    pub(super) fn on_coordinator_changed(&mut self) {
-        self.epoch_slot = None;
-        self.remove_where(|proposal| proposal.number.is_none());
-        self.queue.extend(std::mem::take(&mut self.forwarded).into_keys());
+    pub(super) fn clear(&mut self) {
+        *self = Proposals { log_time: self.log_time, ..Proposals::default() };
     }
 
     /// Queues all values again, because their slots are void.
     pub(super) fn retry_all(&mut self) {
-        (self.slots, self.forwarded, self.epoch_slot) = Default::default();
+        (self.slots, self.epoch_slot) = Default::default();
         self.queue = self.pending.keys().copied().collect();
     }
 
-    /// Drops these commands. If this node has numbered any of them, a new [fence](consensus_api::Input::Abandon) replaces its
-    /// previous fence.
-    pub(super) fn abandon(&mut self, ids: &[RequestId], fence: RequestId, commit: LogIndex) {
-        let needs_fence = ids.iter().any(|id| self.pending.get(id).is_some_and(|proposal| proposal.number.is_some()));
-        let previous = if needs_fence { self.fence.replace(fence) } else { None };
-        let is_abandoned = |id| ids.binary_search(&id).is_ok() || previous == Some(id);
-        self.remove_where(|it| matches!(*it.value.payload, Payload::Hedged { id, .. } if is_abandoned(id)));
-        if needs_fence {
-            self.push_own(fence, Data::default(), commit);
-        }
+    pub(super) fn abandon(&mut self, is_abandoned: impl Fn(RequestId) -> bool) {
+        self.remove_where(|payload| matches!(*payload, Payload::Hedged { id, .. } if is_abandoned(id)));
     }
 }
 
@@ -163,20 +113,16 @@ impl<R: Rules> Kit<R> {
         self.proposals.log_time = value.log_time;
         match &*value.payload {
             Payload::Command { id, data } if R::INFO.appends_at_any_node && id.origin == self.cx.me() => {
-                if !self.cx.config.is_member_of(self.config()) {
-                    return Err(Rejection::NoLeader);
-                }
-                self.proposals.check_capacity(*id, &self.cx.config.limits)?;
-                self.proposals.push_own(*id, data.clone(), self.cx.committed());
+                self.append_command(*id, data.clone(), value.log_time)?;
             }
             _ if !self.cx.is_coordinator() || !self.runs_rules() => return Err(Rejection::NotLeader { leader: None }),
             &Payload::Command { id, .. } | &Payload::Hedged { id, .. } => {
                 self.proposals.check_capacity(id, &self.cx.config.limits)?;
-                self.proposals.push(id, value, None);
+                self.proposals.push(id, value);
             }
             &Payload::Membership { id, .. } | &Payload::StopSign { id, .. } => {
                 self.proposals.change = Some(id);
-                self.proposals.push(id, value, None);
+                self.proposals.push(id, value);
             }
             _ if self.awaits_epoch() => return Err(Rejection::Busy),
             // The next tick replaces a tick that is lost.
@@ -190,11 +136,12 @@ impl<R: Rules> Kit<R> {
             && self.cx.is_coordinator()
             && self.proposals.check_capacity(id, &self.cx.config.limits).is_ok()
         {
-            self.proposals.push(id, value, None);
+            self.proposals.accepted.first_seen(id);
+            self.proposals.push(id, value);
         }
     }
 
-    fn propose(&mut self, value: Value) -> Option<LogIndex> {
+    pub(super) fn propose(&mut self, value: Value) -> Option<LogIndex> {
         let Some(slot) = self.rules.propose(&mut self.cx, value) else {
             self.stall.was_refused = true;
             return None;
@@ -207,7 +154,7 @@ impl<R: Rules> Kit<R> {
 
     /// Returns the timestamp for a proposal. A follower's own log time lags by the delays of the entries that it has seen, and
     /// a lease that counted from it would expire early. The coordinator's heartbeats lag by only one message.
-    fn log_time(&self) -> LogTime {
+    pub(super) fn log_time(&self) -> LogTime {
         let reported = self.cx.coordinator.and_then(|node| self.cx.peers.get(node)).map(|peer| {
             let elapsed = self.cx.now.since(peer.arrived_at).min(self.cx.config.timing.heartbeat_interval);
             LogTime { millis: peer.last.log_time.millis + elapsed.as_millis() as u64 }
@@ -215,7 +162,11 @@ impl<R: Rules> Kit<R> {
         self.proposals.log_time.max(reported.unwrap_or_default())
     }
 
-    /// Gives the queued values to the rules, or else to the coordinator.
+    pub(super) fn may_propose(&self) -> bool {
+        self.runs_rules() && !self.catch_up.is_far_behind && self.is_majority(|node| !self.cx.is_suspected(node))
+    }
+
+    /// Gives this node's commands and the coordinator's values to the rules.
     pub(super) fn dispatch_proposals(&mut self) {
         if self.awaits_epoch() {
             let is_open = self.proposals.epoch_slot.is_some_and(|slot| slot > self.cx.committed());
@@ -224,42 +175,21 @@ impl<R: Rules> Kit<R> {
             }
             return;
         }
-        if self.proposals.queue.is_empty() || self.is_disk_behind() {
+        if self.is_disk_behind() {
             return;
         }
-        let may_propose =
-            self.runs_rules() && !self.catch_up.is_far_behind && self.is_majority(|node| !self.cx.is_suspected(node));
-        let coordinator = self.cx.coordinator.filter(|node| self.cx.peers.is_reachable(*node, self.cx.now));
+        self.dispatch_commands();
+        if self.proposals.queue.is_empty() || !self.may_propose() {
+            return;
+        }
         let log_time = self.log_time();
         while let Some(id) = self.proposals.queue.pop_front() {
-            let Some(proposal) = self.proposals.pending.get(&id) else { continue };
-            let attempts = proposal.attempts;
-            let value = Value { log_time: proposal.value.log_time.max(log_time), ..proposal.value.clone() };
-            if may_propose
-                && (attempts < ATTEMPTS_MAX
-                    || coordinator.is_none()
-                    || !self.cx.config.options.is_on(&COORDINATOR_FALLBACK))
-                && let Some(slot) = self.propose(value.clone())
-            {
-                // After a new ballot, the rules may use a slot again whose first value no majority has seen.
-                self.proposals.slots.entry(slot).or_default().push(id);
-            } else if let Some(coordinator) = coordinator {
-                let wait = self.cx.config.timing.election_timeout.saturating_mul(1 << attempts.min(ATTEMPTS_MAX));
-                self.proposals.forwarded.insert(id, self.cx.now + wait);
-                self.queue(coordinator, Item::Forward(value));
-            } else {
+            let Some(value) = self.proposals.pending.get(&id) else { continue };
+            let Some(slot) = self.propose(Value { log_time: value.log_time.max(log_time), ..value.clone() }) else {
                 return self.proposals.queue.push_front(id);
-            }
-            self.proposals.pending.entry(id).and_modify(|proposal| proposal.attempts = attempts.saturating_add(1));
-        }
-    }
-
-    /// Queues the forwarded commands that are late, unless they may still be on their way.
-    pub(super) fn check_forwarded(&mut self) {
-        if self.cx.coordinator.is_some_and(|node| !self.is_busy(node)) {
-            let Proposals { forwarded, queue, .. } = &mut self.proposals;
-            queue.extend(forwarded.iter().filter(|(_, due)| **due <= self.cx.now).map(|(id, _)| *id));
-            forwarded.retain(|_, due| *due > self.cx.now);
+            };
+            // After a new ballot, the rules may use a slot again whose first value no majority has seen.
+            self.proposals.slots.entry(slot).or_default().push(id);
         }
     }
 }

@@ -98,6 +98,7 @@ impl<R: Rules> Kit<R> {
             members,
             rules_since: LogIndex::ZERO,
             election,
+            commands: Default::default(),
             proposals: Default::default(),
             links: Default::default(),
             inbox: Default::default(),

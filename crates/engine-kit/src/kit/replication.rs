@@ -6,24 +6,21 @@
 use std::collections::BTreeSet;
 
 use consensus_api::{LogIndex, NodeId, Payload};
+use engine_core::log_writer::SLICE_ENTRIES;
 
 use super::Kit;
 use crate::context::Rules;
 use crate::link::Link;
 use crate::message::{Body, Frame, Heartbeat, Item};
 
-/// The rules get no further messages in a step that has stored this many entries. A coordinator that recovered thousands of
-/// slots at once would miss its heartbeats, and so would each of its successors. The next step begins when the clock advances
-/// or the disk is idle.
-const STEP_ENTRIES_MAX: usize = 256;
-
 impl<R: Rules> Kit<R> {
-    /// Runs the rules until this node has no further message for itself, and queues the messages for its peers.
+    /// Runs the rules until this node has no further message for itself, and queues the messages for its peers. The rules
+    /// get no further messages in a step that has stored a slice. The next step begins when the clock advances or the disk is idle.
     pub(super) fn run_rules(&mut self) {
         if self.has_stopped {
             self.inbox = Default::default();
         }
-        while self.cx.slots.stored_in_step < STEP_ENTRIES_MAX
+        while self.cx.slots.stored_in_step < SLICE_ENTRIES
             && let Some((from, message)) = self.inbox.pop()
         {
             self.rules.receive(&mut self.cx, from, message);
@@ -46,7 +43,7 @@ impl<R: Rules> Kit<R> {
     }
 
     fn deliver(&mut self, from: NodeId, message: R::Message) {
-        if self.inbox.is_empty() && self.cx.slots.stored_in_step < STEP_ENTRIES_MAX {
+        if self.inbox.is_empty() && self.cx.slots.stored_in_step < SLICE_ENTRIES {
             self.rules.receive(&mut self.cx, from, message);
         } else {
             self.inbox.push(from, message);
@@ -58,6 +55,7 @@ impl<R: Rules> Kit<R> {
             && let Some(value) = self.cx.slots.commit_next()
         {
             self.proposals.on_committed(self.cx.committed(), &value);
+            self.complete_commands(Some(&value));
             match &*value.payload {
                 Payload::Membership { membership, .. } => self.on_change_committed(membership),
                 Payload::Leader(epoch) => {
@@ -136,6 +134,8 @@ impl<R: Rules> Kit<R> {
             match item {
                 Item::Rules(message) => self.deliver(from, message),
                 Item::Forward(value) => self.on_forward(value),
+                Item::ForwardQuery(ids) => self.on_forward_query(from, ids),
+                Item::ForwardReport(missing) => _ = self.commands.on_missing(missing),
             }
         }
     }

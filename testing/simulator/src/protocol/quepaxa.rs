@@ -93,6 +93,8 @@ impl DescribedProtocol for QuePaxaProtocol {
             Body::Forward(values) => {
                 format!("Forward [{}]", short_list(values, |it| describe::payload(&it.payload)))
             }
+            Body::ForwardQuery(ids) => format!("ForwardQuery [{}]", short_list(ids, ToString::to_string)),
+            Body::ForwardReport(ids) => format!("ForwardReport missing=[{}]", short_list(ids, ToString::to_string)),
             Body::TimeoutNow => format!("TimeoutNow {epoch}"),
             Body::Claim(_) => format!("Claim {epoch}"),
             Body::Heartbeat(state, _) => format!("Heartbeat {epoch} decided={decided}{}", leadership(state)),
