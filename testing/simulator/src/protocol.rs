@@ -292,14 +292,14 @@ impl<P: DescribedProtocol> SimulatedEngine for ProtocolEngine<P> {
         match message {
             EngineMessage::Protocol(message) => P::describe(message),
             EngineMessage::Forwarded(forwarded) => describe_forwarded(forwarded),
-            EngineMessage::Probe(Probe::Request { .. }) => "Probe".to_owned(),
+            EngineMessage::Probe(Probe::Request(request)) if request.is_routine => "Measure".to_owned(),
+            EngineMessage::Probe(Probe::Request(_)) => "Probe".to_owned(),
             EngineMessage::Probe(Probe::Clock(_)) => "Clock".to_owned(),
             EngineMessage::Probe(Probe::Confirm(index)) => format!("Confirm {index}"),
             EngineMessage::Probe(Probe::Confirmed(index)) => format!("Confirmed {index}"),
             EngineMessage::Probe(Probe::Trial(_)) => "Trial".to_owned(),
             EngineMessage::Probe(Probe::TrialFailed) => "TrialFailed".to_owned(),
-            EngineMessage::Probe(Probe::Measure(_)) => "Measure".to_owned(),
-            EngineMessage::Probe(Probe::Measurement(_)) => "Measurement".to_owned(),
+            EngineMessage::Probe(Probe::Report(report)) if report.request.is_routine => "Measurement".to_owned(),
             EngineMessage::Probe(Probe::Report(report)) => format!("ProbeReport {}", report.ballot),
             EngineMessage::Acknowledgement(ack) => {
                 format!("DirectAck {} {}..{}", ack.run.ballot, ack.run.first, ack.run.last)

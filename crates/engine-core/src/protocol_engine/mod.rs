@@ -33,9 +33,7 @@ use self::deferred::DeferredCommands;
 use self::direct_acks::DirectAcks;
 use self::hedged::HedgedCommands;
 use self::kept_commands::KeptCommands;
-use self::leadership::{
-    ApplyWait, CommitWait, Measurements, Placement, QuorumProbe, SlowLeader, Suspicion, Transfers, Trials,
-};
+use self::leadership::{ApplyWait, CommitWait, Health, Placement, QuorumProbe, Suspicion, Transfers, Trials};
 pub use self::leadership::{CRASH_HINTS, REPLACE_SLOW_LEADER, SLOW_DISK_HANDOVER};
 use self::local_reads::LocalReads;
 use self::reads::ReadBatches;
@@ -46,7 +44,7 @@ use crate::election_guard::timing_with;
 use crate::forwarding::{AdminRequest, ForwardQueue, Forwarded, RequestDedup};
 use crate::local_reads::{LocalReadsMessage, Settings};
 use crate::log_clock::LogClock;
-use crate::probe::{Probe, Reports};
+use crate::probe::Probe;
 
 /// The options that every protocol has.
 const SHARED_OPTIONS: &[EngineOption] = &[
@@ -105,12 +103,10 @@ pub struct ProtocolEngine<P: Protocol> {
     local_reads: Option<Box<LocalReads>>,
     transfers: Transfers,
     placement: Placement,
-    slow_leader: SlowLeader,
     trials: Trials,
-    measurements: Measurements,
+    health: Health,
     commit_wait: Option<CommitWait>,
     apply_wait: Option<ApplyWait>,
-    reports: Reports,
     quorum_probe: Option<QuorumProbe>,
     suspicion: Option<Suspicion>,
     disk: DiskActivity,
@@ -164,12 +160,10 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
             local_reads: Settings::of(&config).map(|settings| Box::new(LocalReads::new(settings, applied, now))),
             transfers: Transfers::default(),
             placement: Placement::default(),
-            slow_leader: SlowLeader::default(),
             trials: Trials::default(),
-            measurements: Measurements::default(),
+            health: Health::default(),
             commit_wait: None,
             apply_wait: None,
-            reports: Reports::default(),
             quorum_probe: None,
             suspicion: None,
             disk: DiskActivity::default(),
@@ -194,7 +188,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
         }
         self.has_output |= !matches!(input, Input::Applied { .. } | Input::WallClock { .. });
         if matches!(input, Input::Propose { .. } | Input::Read { .. }) {
-            self.measurements.count_request();
+            self.health.count_request();
         }
         match input {
             Input::Tick => self.step_protocol(ProtocolInput::Tick),
@@ -330,7 +324,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         self.local_reads.iter_mut().for_each(|local| local.hold.release_through(base.index));
         // These entries precede the snapshot.
         self.effects.committed.clear();
-        self.kept.on_snapshot(&duplicates);
+        self.kept.outbox.on_snapshot(&duplicates);
         let before = std::mem::replace(&mut self.hedged, HedgedCommands::after(duplicates.clone()));
         // After the step, the list would lack a command that the protocol has just decided above a StopSign, where it is void.
         self.hedged.keep_pending(&before, base.index, self.protocol.undecided_commands());
@@ -459,7 +453,6 @@ impl<P: Protocol> ProtocolEngine<P> {
         if is_new_era || before.leader == Some(self.config.node) {
             self.transfers = Transfers::default();
             self.placement.forget_candidates();
-            self.slow_leader.forget_candidates();
             self.trials.forget_samples();
             (self.commit_wait, self.apply_wait) = (None, None);
             self.abandon_reads(is_new_era);

@@ -24,6 +24,19 @@ scenarios! {
     }
 }
 
+/// Returns a cluster that node 1 leads, and in which the periodic probes arrive.
+fn monitored_with<P: MessageNames>(config: WorldConfig) -> Sim<P> {
+    let mut sim = Sim::<P>::running_with(WorldConfig { delivers_monitoring: true, ..config });
+    sim.campaign(ONE);
+    sim.run(1);
+    assert!(sim.leads(ONE));
+    sim
+}
+
+fn monitored<P: MessageNames>(nodes: u64) -> Sim<P> {
+    monitored_with(WorldConfig { nodes, ..WorldConfig::default() })
+}
+
 fn set_priorities<P: MessageNames>(sim: &mut Sim<P>, priorities: &[(NodeId, u8)]) {
     let mut target = sim.membership(ONE);
     for (node, priority) in priorities {
@@ -55,7 +68,7 @@ fn new_leaders_under_load<P: MessageNames>(sim: &mut Sim<P>, timeouts: u32) -> V
 }
 
 fn leadership_moves_once_to_the_highest_priority<P: MessageNames>() {
-    let mut sim = Sim::<P>::running_under_one(5, 1);
+    let mut sim = monitored::<P>(5);
     set_priorities(&mut sim, &[(TWO, 1), (THREE, 2), (FOUR, 2)]);
     assert_eq!(new_leaders_under_load(&mut sim, 8), []);
     let leaders = new_leaders_under_load(&mut sim, 6);
@@ -64,7 +77,7 @@ fn leadership_moves_once_to_the_highest_priority<P: MessageNames>() {
 }
 
 fn leadership_returns_to_the_preferred_node_after_an_operators_transfer<P: MessageNames>() {
-    let mut sim = Sim::<P>::running_under_one(3, 1);
+    let mut sim = monitored::<P>(3);
     set_priorities(&mut sim, &[(ONE, 1)]);
     no_violation(sim.world.transfer_leadership(ONE, Some(TWO)));
     sim.run(9);
@@ -75,7 +88,7 @@ fn leadership_returns_to_the_preferred_node_after_an_operators_transfer<P: Messa
 }
 
 fn a_preferred_node_that_is_down_or_lags_receives_no_leadership<P: MessageNames>() {
-    let mut sim = Sim::<P>::running_under_one(3, 1);
+    let mut sim = monitored::<P>(3);
     set_priorities(&mut sim, &[(THREE, 1)]);
     sim.crash(THREE);
     assert_eq!(new_leaders_under_load(&mut sim, 15), []);
@@ -90,7 +103,7 @@ fn a_preferred_node_that_is_down_or_lags_receives_no_leadership<P: MessageNames>
 
 /// Node 5 hears the leader and has all entries, but its campaign would depose the leader and fail.
 fn a_preferred_node_that_is_partly_connected_receives_no_leadership<P: MessageNames>() {
-    let mut sim = Sim::<P>::running_under_one(5, 1);
+    let mut sim = monitored::<P>(5);
     set_priorities(&mut sim, &[(FIVE, 1)]);
     for other in [TWO, THREE, FOUR] {
         sim.disconnect(FIVE, other);
@@ -100,9 +113,9 @@ fn a_preferred_node_that_is_partly_connected_receives_no_leadership<P: MessageNa
     assert_eq!(new_leaders_under_load(&mut sim, 14), [FIVE]);
 }
 
-/// Node 3 fails whenever it leads. The two others wait for 10, 20, 40 and 80 election timeouts each.
+/// Node 3 fails whenever it leads. Each wait of ten election timeouts follows a pause of 0, 8, 32 and 128.
 fn a_preferred_node_that_keeps_failing_leads_less_and_less_often<P: MessageNames>() {
-    let mut sim = Sim::<P>::running_under_one(3, 1);
+    let mut sim = monitored::<P>(3);
     set_priorities(&mut sim, &[(THREE, 1)]);
     let mut leaderships = 0;
     for _ in 0..200 {
@@ -114,11 +127,11 @@ fn a_preferred_node_that_keeps_failing_leads_less_and_less_often<P: MessageNames
             sim.restart(THREE);
         }
     }
-    assert!((4..=7).contains(&leaderships), "{leaderships}");
+    assert!((3..=4).contains(&leaderships), "{leaderships}");
 }
 
 fn a_leader_with_a_slow_disk_hands_over_once<P: MessageNames>() {
-    let mut sim = Sim::<P>::running_under_one(3, 1);
+    let mut sim = monitored::<P>(3);
     let slow = slow_down(&mut sim, ONE);
     assert_eq!(new_leaders_under_load(&mut sim, 2), []);
     let leaders = new_leaders_under_load(&mut sim, 4);
@@ -130,15 +143,13 @@ fn a_leader_with_a_slow_disk_hands_over_once<P: MessageNames>() {
 fn a_leader_with_a_slow_disk_stays_if_the_option_is_off<P: MessageNames>() {
     let mut config = WorldConfig::default();
     config.options.set(&SLOW_DISK_HANDOVER, OptionValue::Bool(false));
-    let mut sim = Sim::<P>::running_with(config);
-    sim.campaign(ONE);
-    sim.run(1);
+    let mut sim = monitored_with::<P>(config);
     slow_down(&mut sim, ONE);
     assert_eq!(new_leaders_under_load(&mut sim, 15), []);
 }
 
 fn a_preferred_node_leads_only_while_its_disk_is_fast<P: MessageNames>() {
-    let mut sim = Sim::<P>::running_under_one(3, 1);
+    let mut sim = monitored::<P>(3);
     set_priorities(&mut sim, &[(ONE, 2), (THREE, 1)]);
     let slow = slow_down(&mut sim, ONE);
     assert_eq!(new_leaders_under_load(&mut sim, 40), [THREE]);
@@ -147,7 +158,7 @@ fn a_preferred_node_leads_only_while_its_disk_is_fast<P: MessageNames>() {
 }
 
 fn a_leader_stays_unless_a_quorum_of_followers_has_faster_disks<P: MessageNames>() {
-    let mut sim = Sim::<P>::running_under_one(3, 1);
+    let mut sim = monitored::<P>(3);
     slow_down(&mut sim, ONE);
     for follower in [TWO, THREE] {
         slow_down(&mut sim, follower);
@@ -156,7 +167,7 @@ fn a_leader_stays_unless_a_quorum_of_followers_has_faster_disks<P: MessageNames>
 }
 
 fn spikes_of_the_leaders_disk_cause_no_transfer<P: MessageNames>() {
-    let mut sim = Sim::<P>::running_under_one(3, 1);
+    let mut sim = monitored::<P>(3);
     for is_idle_afterwards in [false, true, false, true] {
         let slow = slow_down(&mut sim, ONE);
         assert_eq!(new_leaders_under_load(&mut sim, 1), []);
@@ -170,9 +181,7 @@ fn spikes_of_the_leaders_disk_cause_no_transfer<P: MessageNames>() {
 
 /// The queue of a full uplink is such a delay. The pauses last 8, 32, 128 and 512 election timeouts.
 fn a_delay_that_follows_the_leadership_causes_few_transfers<P: MessageNames>() {
-    let mut sim = Sim::<P>::running_with(WorldConfig { nodes: 5, delivers_monitoring: true, ..WorldConfig::default() });
-    sim.campaign(ONE);
-    sim.run(1);
+    let mut sim = monitored::<P>(5);
     let mut transfers = 0;
     for _ in 0..60 {
         let leader = sim.world.leader().unwrap();

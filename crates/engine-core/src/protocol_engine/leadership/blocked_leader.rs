@@ -37,7 +37,7 @@ pub(super) enum Blocking {
 
 impl<P: Protocol> ProtocolEngine<P> {
     /// Returns whether this leader blocks the other voters.
-    /// Call this several times per election timeout, after the old reports have expired.
+    /// Call this several times per election timeout.
     pub(super) fn observe_blocking(&mut self, status: &EngineStatus) -> Option<Blocking> {
         let (members, commit_index) = (&status.membership, status.commit_index);
         let before = self.commit_wait.take().filter(|wait| wait.commit_index == commit_index);
@@ -59,7 +59,7 @@ impl<P: Protocol> ProtocolEngine<P> {
 
     fn has_working_write_quorum(&self, members: &Membership) -> bool {
         let works =
-            |node| if node == self.config.node { !self.is_disk_stalled() } else { self.reports.get(node).is_some() };
+            |node| if node == self.config.node { !self.is_disk_stalled() } else { self.current_report(node).is_some() };
         members.quorums().for_writes(self.config.write_quorum).reached(works)
     }
 
@@ -67,7 +67,7 @@ impl<P: Protocol> ProtocolEngine<P> {
     fn has_better_connected_voter(&self, members: &Membership) -> bool {
         let quorums = members.quorums().for_progress(self.config.write_quorum);
         members.all_voters().any(|voter| {
-            self.reports.get(voter).is_some_and(|report| {
+            self.current_report(voter).is_some_and(|report| {
                 report.reached.iter().any(|node| self.is_inactive(*node))
                     && quorums.reached(|node| node == voter || report.reached.contains(&node))
             })

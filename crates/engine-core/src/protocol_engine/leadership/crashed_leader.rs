@@ -78,7 +78,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         if is_enabled && is_new && self.leadership.leader == Some(peer) && !self.is_leader() {
             self.suspicion =
                 Some(Suspicion { leader: peer, round: self.leadership.ballot.round, since: self.now, turns: None });
-            self.probe_voters(&Vec::from_iter(self.protocol.status().membership.all_voters()));
+            self.probe_voters(false, |_| true);
         }
         self.step_protocol(ProtocolInput::Tick);
     }
@@ -124,7 +124,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         }
         let others = || members.all_voters().filter(|voter| *voter != leader);
         let order = |node| (Reverse(members.priority(node)), node);
-        let syncs = others().filter_map(|voter| Some(self.reports.get(voter)?.disk_latency));
+        let syncs = others().filter_map(|voter| Some(self.current_report(voter)?.disk_latency));
         let (round_trip, sync) = (self.now.since(since), syncs.fold(self.disk.median_latency(), Duration::max));
         let margin = (self.config.timing.heartbeat_interval / MARGINS_PER_HEARTBEAT).max(Duration::from_micros(1));
         // The hint of another voter may be a round trip later. Its pre-vote, its write and its request follow.

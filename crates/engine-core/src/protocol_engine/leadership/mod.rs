@@ -8,10 +8,10 @@
 //! | has a hung disk, commits nothing, and misses a voter | step down | [`stalled_disk`] |
 //! | commits nothing, while a voter reaches a working quorum | step down | [`blocked_leader`] |
 //! | has a state machine that hangs, while a voter has applied more | transfer to that voter | [`stalled_applier`] |
-//! | knows a healthy voter with a higher priority or a much faster disk | transfer to that voter | [`placement`] |
 //! | commits more slowly than the leader that has chosen it as faster | transfer back | [`trial`] |
-//! | knows a healthy voter under which puts would be faster | transfer to that voter | [`slow_leader`] |
-//! | lacks the facts for one of the last five cases | probe the voters | [`probes`], [`measurements`] |
+//! | knows a healthy voter with a much faster disk, a higher priority or faster puts | transfer to that voter | [`placement`] |
+//!
+//! The facts come from one table of the peers' [`health`], and one function chooses each successor by its [`rank`].
 //!
 //! An operator can also request a transfer. The protocol itself steps down if it sees a higher ballot, or hears no quorum
 //! for an election timeout ([`QuorumActivity`](crate::detector::QuorumActivity)). In the second case, a leader with a
@@ -20,11 +20,11 @@
 mod blocked_leader;
 mod crashed_leader;
 mod diagnostics;
-mod measurements;
+mod health;
 mod placement;
 mod probes;
+mod rank;
 mod score;
-mod slow_leader;
 mod stalled_applier;
 mod stalled_disk;
 mod transfer;
@@ -36,14 +36,11 @@ use self::blocked_leader::Blocking;
 pub(super) use self::blocked_leader::CommitWait;
 pub use self::crashed_leader::CRASH_HINTS;
 pub(super) use self::crashed_leader::Suspicion;
-pub(super) use self::measurements::Measurements;
-use self::placement::ClusterView;
+pub(super) use self::health::Health;
+use self::placement::BetterLeader;
 pub(super) use self::placement::Placement;
-pub use self::placement::SLOW_DISK_HANDOVER;
 pub(super) use self::probes::QuorumProbe;
-use self::slow_leader::FasterLeader;
-pub use self::slow_leader::REPLACE_SLOW_LEADER;
-pub(super) use self::slow_leader::SlowLeader;
+pub use self::rank::{REPLACE_SLOW_LEADER, SLOW_DISK_HANDOVER};
 pub(super) use self::stalled_applier::ApplyWait;
 use self::stalled_disk::StalledDisk;
 pub(super) use self::transfer::{TransferReason, Transfers};
@@ -60,17 +57,12 @@ struct Observations {
     /// A voter that has applied more than this leader's stalled state machine.
     voter_ahead: Option<NodeId>,
     /// A voter that should lead instead.
-    better_leader: Option<NodeId>,
-    faster_leader: Option<FasterLeader>,
-    /// If the leader needs reports: the voters whose own connections matter too.
-    to_probe: Option<Vec<NodeId>>,
+    better_leader: Option<BetterLeader>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Decision {
     Stay,
-    /// Probe all voters, and ask these voters to do the same.
-    Probe(Vec<NodeId>),
     /// Transfer the leadership to this voter, or else to the best successor.
     Transfer(TransferReason, Option<NodeId>),
     StepDown,
@@ -78,7 +70,7 @@ enum Decision {
 
 /// Applies the table of rules.
 fn decide(observations: Observations) -> Decision {
-    use Decision::{Probe, Stay, StepDown, Transfer};
+    use Decision::{Stay, StepDown, Transfer};
     match observations {
         Observations { failed_transfer: Some(TransferReason::Removed), .. } => StepDown,
         Observations { is_removed: true, .. } => Transfer(TransferReason::Removed, None),
@@ -88,11 +80,9 @@ fn decide(observations: Observations) -> Decision {
         Observations { stalled_disk: Some(StalledDisk::MayBlockOthers), .. } => StepDown,
         Observations { blocking: Some(Blocking::Confirmed), .. } => StepDown,
         Observations { voter_ahead: Some(voter), .. } => Transfer(TransferReason::ApplierStalled, Some(voter)),
-        Observations { better_leader: Some(voter), .. } => Transfer(TransferReason::Placement, Some(voter)),
-        Observations { faster_leader: Some((voter, until)), .. } => {
-            Transfer(TransferReason::Slow { until }, Some(voter))
+        Observations { better_leader: Some((voter, until)), .. } => {
+            Transfer(TransferReason::Placement { until }, Some(voter))
         }
-        Observations { to_probe: Some(voters), .. } => Probe(voters),
         Observations { .. } => Stay,
     }
 }
@@ -105,7 +95,6 @@ impl<P: Protocol> ProtocolEngine<P> {
         }
         match decide(self.observe_leadership()) {
             Decision::Stay => {}
-            Decision::Probe(voters) => self.probe_voters(&voters),
             // A transfer fails if too few voters are active. Only a removed leader cannot continue then.
             Decision::Transfer(reason, to) => {
                 if self.begin_transfer(reason, to).is_err() && reason == TransferReason::Removed {
@@ -131,45 +120,30 @@ impl<P: Protocol> ProtocolEngine<P> {
         observations
     }
 
-    /// Evaluates the voters' reports.
+    /// Evaluates the voters' reports, and requests the next reports.
     fn observe_voters(&mut self, observations: &mut Observations) {
-        self.reports.expire(self.now, self.config.timing.election_timeout);
+        self.expire_health();
         let status = self.protocol.status();
         // A voter cannot have applied the entries that are still held for local reads.
         let released = self.local_reads.as_ref().map(|local| local.hold.released());
         self.placement.record_commit(released.unwrap_or(status.commit_index));
-        self.measurements.expire(self.now, self.config.timing.election_timeout);
-        if [REPLACE_SLOW_LEADER, SLOW_DISK_HANDOVER].iter().any(|option| self.config.options.is_on(option)) {
-            self.measure_if_due(&status.membership, self.slow_leader.has_candidates());
-        }
         observations.blocking = self.observe_blocking(&status);
-        observations.to_probe = observations.blocking.map(|_| status.membership.all_voters().collect());
-        if self.transfers.is_pending() || observations.blocking == Some(Blocking::Confirmed) {
-            return;
-        }
-        if self.observe_stalled_applier() {
-            observations.voter_ahead = self.take_voter_ahead(&status.membership);
-            observations.to_probe.get_or_insert_default();
-        }
-        if status.is_changing {
-            self.slow_leader.forget_candidates();
-            return self.placement.forget_candidates();
-        }
-        let interval = self.config.timing.election_timeout / placement::CHECKS_PER_TIMEOUT;
-        observations.faster_leader =
-            self.observe_trial(&status).or_else(|| self.observe_slow_leader(&status.membership, interval));
-        let view = ClusterView {
-            config: &self.config,
-            members: &status.membership,
-            reports: &self.reports,
-
-            disk_latency: self.disk.median_latency(),
-            persisted: self.disk.persisted(),
+        let mut wanted = match observations.blocking {
+            Some(_) => Some(status.membership.all_voters().collect()),
+            None => Some(self.wanted_voters(&status.membership)).filter(|voters| !voters.is_empty()),
         };
-        observations.better_leader = self.placement.check(&view, self.now);
-        if observations.to_probe.is_none() && view.needs_reports() {
-            observations.to_probe = Some(view.members.all_voters().filter(|node| view.is_wanted(*node)).collect());
+        if !self.transfers.is_pending() && observations.blocking != Some(Blocking::Confirmed) {
+            if self.observe_stalled_applier() {
+                observations.voter_ahead = self.take_voter_ahead(&status);
+                wanted.get_or_insert_default();
+            }
+            if status.is_changing {
+                self.placement.forget_candidates();
+            } else {
+                observations.better_leader = self.observe_trial(&status).or_else(|| self.observe_placement(&status));
+            }
         }
+        self.probe_if_due(wanted.as_deref());
     }
 }
 
@@ -185,12 +159,10 @@ mod tests {
             observe(&mut observations);
             decide(observations.clone())
         };
-        assert_eq!(after(&|it| it.failed_transfer = Some(TransferReason::Placement)), Decision::Stay);
-        assert_eq!(after(&|it| it.to_probe = Some(vec![voter])), Decision::Probe(vec![voter]));
-        assert_eq!(
-            after(&|it| it.better_leader = Some(voter)),
-            Decision::Transfer(TransferReason::Placement, Some(voter))
-        );
+        let until = Default::default();
+        let placement = TransferReason::Placement { until };
+        assert_eq!(after(&|it| it.failed_transfer = Some(placement)), Decision::Stay);
+        assert_eq!(after(&|it| it.better_leader = Some((voter, until))), Decision::Transfer(placement, Some(voter)));
         let from_stalled_applier = Decision::Transfer(TransferReason::ApplierStalled, Some(voter));
         assert_eq!(after(&|it| it.voter_ahead = Some(voter)), from_stalled_applier);
         assert_eq!(after(&|it| it.blocking = Some(Blocking::Confirmed)), Decision::StepDown);

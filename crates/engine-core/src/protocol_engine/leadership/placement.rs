@@ -1,138 +1,104 @@
-//! Decides when a working leader transfers its leadership: to a voter with a higher priority, or away from a slow disk.
+//! Decides when a working leader moves its leadership to a better voter.
 //!
-//! While a leader has a possible reason, it [probes](crate::probe) the voters. A voter is a *candidate* while
+//! A voter is a *candidate* while there is a [reason](Reason) to prefer it, and it is healthy:
 //!
-//! - it has a higher priority than the leader, or the leader's disk is much slower than this voter's disk and than the
-//!   disks of a write quorum of followers;
-//! - its own disk is not clearly slower than the disks of a write quorum of the other voters;
 //! - it has applied the entries that were committed about an election timeout ago;
-//! - it reaches every voter that the leader reaches, and these voters are an election quorum.
+//! - its disk is not clearly slower than the disks of a write quorum of the other voters;
+//! - it reaches every voter that the leader reaches, and an election quorum.
 //!
-//! The leader transfers its leadership to a voter that has been a candidate without interruption for some election
-//! timeouts.
+//! The leader transfers its leadership once its [best](super::rank) candidate has been a candidate without interruption for
+//! some election timeouts.
 //!
-//! **Why leadership does not oscillate.** A transfer by priority raises the leader's priority, so only a slow disk or a
-//! failure can undo it. A disk that is slow enough to lose the leadership is far too slow to receive it, because the
-//! two thresholds differ by a factor of two. The disks are compared with each other, so equally slow disks cause no
-//! transfer. Latencies are medians, and the leader must have written during the wait, so a spike causes none either.
-//! For all remaining cases, such as a preferred node that keeps failing, each transfer doubles the wait of the node
-//! that started it.
+//! **Why leadership does not oscillate.** Under fixed conditions, each move raises the leader's rank. But a preferred node may
+//! keep failing, the load may move, and a delay may follow the leadership, as the queue of a full uplink does. So each move
+//! starts a pause, which is four times as long as the previous pause. The voters share this [`Backoff`]; otherwise each would
+//! begin with the shortest pause. Each reason has its own series, so that a restless load does not delay an operator's choice.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use consensus_api::{EngineConfig, EngineOption, LogIndex, Membership, MonoTime, NodeId, Timing, WriteId};
+use consensus_api::{EngineStatus, LogIndex, Membership, MonoTime, NodeId, Protocol, Timing, WriteId};
 
+use super::health::NEGLIGIBLE;
+use super::rank::{CLEARLY_SLOWER, MUCH_SLOWER, REPLACE_SLOW_LEADER};
+use crate::ProtocolEngine;
 use crate::detector::LATENCY_SAMPLES;
-use crate::probe::Reports;
+use crate::probe::Backoff;
 
-/// The option that every [`ProtocolEngine`](crate::ProtocolEngine) declares. If it is off, a leader ignores disk
-/// latencies.
-pub const SLOW_DISK_HANDOVER: EngineOption = EngineOption::optimisation(
-    "slow-disk-handover",
-    "A leader whose disk stays much slower than the disks of a quorum of its followers transfers its leadership.",
-);
+/// The leader's checks per election timeout. Each follows a heartbeat, so they need no timer.
+const CHECKS_PER_TIMEOUT: u32 = 4;
+/// The number of checks for which a voter must be a candidate: ten election timeouts, which outlast a burst of load.
+const WAIT_CHECKS: u32 = 10 * CHECKS_PER_TIMEOUT;
+/// A check counts this many times while the leader is much slower than the candidate.
+const URGENT_FACTOR: u32 = 5;
+/// A smaller gain in latency does not repay the pause of a transfer.
+const GAIN_PERCENT_MIN: u32 = 15;
+/// The pause after a first move, in election timeouts, and the factor by which each further move lengthens it.
+const FIRST_PAUSE_TIMEOUTS: u32 = 8;
+const PAUSE_GROWTH: u32 = 4;
+/// The pause grows up to this move, to 2,048 election timeouts.
+const TRANSFERS_MAX: u32 = 5;
+pub(super) const PAUSE_TIMEOUTS_MAX: u32 = FIRST_PAUSE_TIMEOUTS * PAUSE_GROWTH.pow(TRANSFERS_MAX - 1);
+/// A series of moves has ended once no move has followed for this many times the last pause.
+const SERIES_PAUSES: u32 = 8;
+/// Multi-Paxos needs three round trips for a transfer: for its open slots, to confirm them, and for `TimeoutNow`.
+const TRANSFER_ROUND_TRIPS: u32 = 3;
 
-/// A leader whose disk is slower by this threshold gives up its leadership.
-pub(super) const MUCH_SLOWER: Threshold = Threshold { factor: 4, difference: Duration::from_millis(10) };
-/// A voter whose disk is slower by this threshold is not a candidate.
-pub(super) const CLEARLY_SLOWER: Threshold = Threshold { factor: 2, difference: Duration::from_millis(5) };
-
-/// How long a voter must be a candidate before the first transfer, in election timeouts. The short wait applies to a
-/// leader that is much slower.
-pub(super) const SHORT_WAIT_TIMEOUTS: u32 = 2;
-pub(super) const LONG_WAIT_TIMEOUTS: u32 = 10;
-const DOUBLINGS_MAX: u32 = 7;
-/// The doublings are forgotten after this many election timeouts without a transfer: twice the maximum wait.
-const FORGET_AFTER_TIMEOUTS: u32 = (2 * LONG_WAIT_TIMEOUTS) << DOUBLINGS_MAX;
-
-pub(super) const CHECKS_PER_TIMEOUT: u32 = 4;
-
-/// A latency exceeds another latency if it does so both by the factor and by the difference.
-pub(super) struct Threshold {
-    factor: u32,
-    difference: Duration,
+/// Why a voter should lead instead of the leader. The values are positions in [`Report::backoffs`](crate::probe::Report).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reason {
+    /// The leader's disk is much slower than the voter's disk, and than the disks of a write quorum.
+    SlowDisk,
+    /// The voter has a higher priority.
+    Priority,
+    /// The voter has the leader's priority, and a score that is both 15 % and 5 ms lower. The move is a [trial](super::trial).
+    Latency,
 }
 
-impl Threshold {
-    pub(super) fn is_exceeded(&self, latency: Duration, other: Duration) -> bool {
-        latency >= other.saturating_mul(self.factor).max(other.saturating_add(self.difference))
-    }
-}
+/// A voter that should lead, and until when the transfer to it may continue.
+pub(super) type BetterLeader = (NodeId, MonoTime);
 
-/// What a leader knows at one check.
-pub(crate) struct ClusterView<'a> {
-    pub(crate) config: &'a EngineConfig,
-    pub(crate) members: &'a Membership,
-    pub(crate) reports: &'a Reports,
-
-    pub(crate) disk_latency: Duration,
-    pub(crate) persisted: WriteId,
-}
-
-impl ClusterView<'_> {
-    /// Returns whether the leader needs reports. A leader with a fast disk and the highest priority sends no probes.
-    pub(crate) fn needs_reports(&self) -> bool {
-        self.latency_of(self.config.node).is_some_and(|own| own >= MUCH_SLOWER.difference)
-            || self.members.voters.iter().any(|node| self.is_preferred(*node))
-    }
-
-    /// Returns whether the leader has a reason to transfer its leadership to this voter, provided the voter is healthy.
-    pub(crate) fn is_wanted(&self, node: NodeId) -> bool {
-        self.is_preferred(node) || self.relieves_slow_disk(node)
-    }
-
-    fn is_preferred(&self, node: NodeId) -> bool {
-        self.members.priority(node) > self.members.priority(self.config.node)
-    }
-
-    fn relieves_slow_disk(&self, node: NodeId) -> bool {
-        let me = self.config.node;
-        let latencies = self.latency_of(me).zip(self.latency_of(node));
-        latencies.is_some_and(|(own, other)| MUCH_SLOWER.is_exceeded(own, other)) && self.is_slow(me, &MUCH_SLOWER)
-    }
-
-    fn latency_of(&self, node: NodeId) -> Option<Duration> {
-        let reported = || self.reports.get(node).map(|report| report.disk_latency);
-        let latency = if node == self.config.node { Some(self.disk_latency) } else { reported() };
-        latency.filter(|_| self.config.options.is_on(&SLOW_DISK_HANDOVER))
-    }
-
-    /// Returns whether the node's disk is slower than the disks of a write quorum of the other voters.
-    fn is_slow(&self, node: NodeId, threshold: &Threshold) -> bool {
-        let Some(latency) = self.latency_of(node) else { return false };
-        let is_faster = |other| self.latency_of(other).is_some_and(|other| threshold.is_exceeded(latency, other));
-        self.members.quorums().for_writes(self.config.write_quorum).reached(is_faster)
-    }
-
-    fn is_healthy(&self, node: NodeId, must_have_applied: LogIndex) -> bool {
-        let Some(report) = self.reports.get(node) else { return false };
-        let is_reached = |voter| voter == self.config.node || self.reports.get(voter).is_some();
-        let mut others = self.members.all_voters().filter(|voter| *voter != node && is_reached(*voter));
-        report.applied >= must_have_applied
-            && !self.is_slow(node, &CLEARLY_SLOWER)
-            && others.all(|voter| report.reached.contains(&voter))
-            && self.members.quorums().for_elections(self.config.write_quorum).reached(is_reached)
-    }
-}
-
-/// A node's candidates while it leads, and the transfers that it has started.
+/// A node's candidates while it leads, and the recent moves that it knows of.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Placement {
     checked_at: MonoTime,
-    // Since when each voter has been a candidate, and the leader's last durable write at that time.
-    candidates: BTreeMap<NodeId, (MonoTime, WriteId)>,
+    // For each candidate, the checks that it has waited, and the leader's last durable write when it began to wait.
+    candidates: BTreeMap<NodeId, (u32, WriteId)>,
     // The commit index at the checks of the last election timeout.
     commits: VecDeque<LogIndex>,
-    // These two fields are kept when the node stops leading.
-    doublings: u32,
-    transferred_at: MonoTime,
+    series: [Series; 3],
+}
+
+/// The moves for one reason.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct Series {
+    transfers: u32,
+    ends_at: MonoTime,
+}
+
+impl Series {
+    fn backoff(self, now: MonoTime) -> Backoff {
+        let remaining = self.ends_at.since(now);
+        Backoff { transfers: if remaining.is_zero() { 0 } else { self.transfers }, remaining }
+    }
+
+    fn pause(self, timeout: Duration) -> Duration {
+        timeout.saturating_mul(FIRST_PAUSE_TIMEOUTS * PAUSE_GROWTH.pow(self.transfers.saturating_sub(1)))
+    }
+
+    fn is_paused(self, now: MonoTime, timeout: Duration) -> bool {
+        self.ends_at.since(now) > self.pause(timeout).saturating_mul(SERIES_PAUSES - 1)
+    }
+
+    fn record_transfer(&mut self, now: MonoTime, timeout: Duration) {
+        self.transfers = (self.backoff(now).transfers + 1).min(TRANSFERS_MAX);
+        self.ends_at = now + self.pause(timeout).saturating_mul(SERIES_PAUSES);
+    }
 }
 
 impl Placement {
     /// Returns true if the next check is due, and then starts the next interval.
-    pub(crate) fn is_due(&mut self, now: MonoTime, timing: &Timing) -> bool {
+    pub(super) fn is_due(&mut self, now: MonoTime, timing: &Timing) -> bool {
         let is_due = now.since(self.checked_at) >= timing.election_timeout / CHECKS_PER_TIMEOUT;
         if is_due {
             self.checked_at = now;
@@ -144,6 +110,10 @@ impl Placement {
     pub(crate) fn forget_candidates(&mut self) {
         self.candidates.clear();
         self.commits.clear();
+    }
+
+    pub(super) fn candidates(&self) -> impl Iterator<Item = NodeId> {
+        self.candidates.keys().copied()
     }
 
     /// Records the commit index at a check.
@@ -159,87 +129,117 @@ impl Placement {
         self.commits.front().copied().unwrap_or_default()
     }
 
-    /// Updates the candidates. Returns the successor if the leader should transfer its leadership now.
-    pub(crate) fn check(&mut self, view: &ClusterView<'_>, now: MonoTime) -> Option<NodeId> {
-        if !view.needs_reports() {
-            self.candidates.clear();
+    pub(super) fn backoffs(&self, now: MonoTime) -> [Backoff; 3] {
+        self.series.map(|series| series.backoff(now))
+    }
+
+    /// Adopts those of a peer's back-offs that are longer. They count from the request, so passing them on adds no time.
+    pub(super) fn adopt(&mut self, backoffs: [Backoff; 3], requested_at: MonoTime, now: MonoTime) {
+        for (own, other) in self.series.iter_mut().zip(backoffs).filter(|(_, other)| other.transfers > 0) {
+            let other =
+                Series { transfers: other.transfers.min(TRANSFERS_MAX), ends_at: requested_at + other.remaining };
+            *own = other.max(Series { transfers: own.backoff(now).transfers, ..*own });
+        }
+    }
+}
+
+impl<P: Protocol> ProtocolEngine<P> {
+    /// Returns the voters that this leader has a reason to prefer, whether or not they are healthy.
+    pub(super) fn wanted_voters(&self, members: &Membership) -> Vec<NodeId> {
+        members.voters.iter().copied().filter(|node| self.reason_for(*node, members).is_some()).collect()
+    }
+
+    /// Updates the candidates at one of the leader's checks. Returns the successor if the leader should transfer now.
+    pub(super) fn observe_placement(&mut self, status: &EngineStatus) -> Option<BetterLeader> {
+        let (me, members, timeout) = (self.config.node, &status.membership, self.config.timing.election_timeout);
+        let waits =
+            self.wanted_voters(members).into_iter().filter(|node| self.is_healthy(*node, members)).map(|node| {
+                let step = if self.is_much_slower_than(node, members) { URGENT_FACTOR } else { 1 };
+                let before = self.placement.candidates.get(&node);
+                (
+                    node,
+                    before.map_or((0, self.disk.persisted()), |(checks, since)| (checks.saturating_add(step), *since)),
+                )
+            });
+        self.placement.candidates = waits.collect();
+        let best = self.best_of(self.placement.candidates(), status)?;
+        let (reason, (checks, since)) = (self.reason_for(best, members)?, self.placement.candidates[&best]);
+        // An idle leader keeps the latency of its last writes, which may have been a spike.
+        let has_written = self.disk.persisted().0 >= since.0 + LATENCY_SAMPLES as u64;
+        let peer = self.peer(best).filter(|peer| self.now.since(peer.arrived_at) < timeout / 2)?;
+        if checks < WAIT_CHECKS || reason == Reason::SlowDisk && !has_written {
             return None;
         }
-        self.update_candidates(view, now);
-        let timeout = view.config.timing.election_timeout;
-        if now.since(self.transferred_at) >= timeout.saturating_mul(FORGET_AFTER_TIMEOUTS) {
-            self.doublings = 0;
+        let commit_time = self.score_of(me, members).map_or(Duration::ZERO, |own| own.commit);
+        let until = self.now + peer.round_trip().max(commit_time).saturating_mul(TRANSFER_ROUND_TRIPS);
+        self.placement.series[reason as usize].record_transfer(self.now, timeout);
+        self.placement.candidates.clear();
+        if reason == Reason::Latency {
+            self.begin_trial(best, commit_time);
         }
-        let rank = |node: &NodeId| (view.members.priority(*node), Reverse(view.latency_of(*node)), Reverse(*node));
-        let successor =
-            self.candidates.keys().copied().filter(|node| self.has_waited(*node, view, now)).max_by_key(rank)?;
-        self.doublings = (self.doublings + 1).min(DOUBLINGS_MAX);
-        self.transferred_at = now;
-        self.forget_candidates();
-        Some(successor)
+        Some((best, until))
     }
 
-    fn update_candidates(&mut self, view: &ClusterView<'_>, now: MonoTime) {
-        let must_have_applied = self.earlier_commit();
-        let is_candidate = |node: &NodeId| view.is_wanted(*node) && view.is_healthy(*node, must_have_applied);
-        let since = |node| (node, self.candidates.get(&node).copied().unwrap_or((now, view.persisted)));
-        self.candidates = view.members.voters.iter().copied().filter(is_candidate).map(since).collect();
+    /// Returns the first reason to prefer a voter, among those that are not paused.
+    fn reason_for(&self, node: NodeId, members: &Membership) -> Option<Reason> {
+        let applies = |reason: &Reason| match reason {
+            _ if self.placement.series[*reason as usize].is_paused(self.now, self.config.timing.election_timeout) => {
+                false
+            }
+            Reason::Priority => members.priority(node) > members.priority(self.config.node),
+            Reason::SlowDisk => self.relieves_slow_disk(node, members),
+            Reason::Latency => self.is_faster(node, members),
+        };
+        [Reason::Priority, Reason::SlowDisk, Reason::Latency].into_iter().find(applies)
     }
 
-    fn has_waited(&self, node: NodeId, view: &ClusterView<'_>, now: MonoTime) -> bool {
-        let Some((since, persisted)) = self.candidates.get(&node) else { return false };
-        let timeout = view.config.timing.election_timeout;
-        let has_passed = |timeouts: u32| now.since(*since) >= timeout.saturating_mul(timeouts << self.doublings);
-        // An idle leader keeps the latency of its last writes, which may have been a spike.
-        let has_written = view.persisted.0 >= persisted.0 + LATENCY_SAMPLES as u64;
-        view.is_preferred(node) && has_passed(LONG_WAIT_TIMEOUTS)
-            || view.relieves_slow_disk(node) && has_written && has_passed(SHORT_WAIT_TIMEOUTS)
+    fn relieves_slow_disk(&self, node: NodeId, members: &Membership) -> bool {
+        let latencies = self.disk_latency_of(self.config.node).zip(self.disk_latency_of(node));
+        latencies.is_some_and(|(own, other)| MUCH_SLOWER.is_exceeded(own, other))
+            && self.has_slow_disk(self.config.node, members, &MUCH_SLOWER)
+    }
+
+    /// Returns whether puts would be clearly faster under a voter that may be chosen for that reason.
+    pub(super) fn is_faster(&self, node: NodeId, members: &Membership) -> bool {
+        let me = self.config.node;
+        self.config.options.is_on(&REPLACE_SLOW_LEADER)
+            && members.priority(node) == members.priority(me)
+            && !self.trials.has_failed(node, self.now)
+            && self.score_of(node, members).zip(self.score_of(me, members)).is_some_and(|(other, own)| {
+                own.put.saturating_sub(other.put) >= (own.put / 100 * GAIN_PERCENT_MIN).max(NEGLIGIBLE)
+            })
+    }
+
+    fn is_much_slower_than(&self, node: NodeId, members: &Membership) -> bool {
+        let scores = self.score_of(self.config.node, members).zip(self.score_of(node, members));
+        self.relieves_slow_disk(node, members)
+            || scores.is_some_and(|(own, other)| MUCH_SLOWER.is_exceeded(own.commit, other.commit))
+    }
+
+    pub(super) fn is_healthy(&self, node: NodeId, members: &Membership) -> bool {
+        let Some(report) = self.peer(node).map(|peer| &peer.report) else { return false };
+        let reaches = |voter| voter == node || voter == self.config.node || report.round_trips.contains_key(&voter);
+        report.applied >= report.request.must_have_applied
+            && !self.has_slow_disk(node, members, &CLEARLY_SLOWER)
+            && self.peers().all(|(voter, _)| reaches(voter))
+            && members.quorums().for_elections(self.config.write_quorum).reached(reaches)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::{Ballot, Limits, Member, StoreId, WriteQuorum};
-
     use super::*;
-    use crate::probe::Report;
-
-    /// Checks once per election timeout. Returns the number of timeouts until the next transfer.
-    fn wait_for_transfer(placement: &mut Placement, view: &ClusterView<'_>, now: &mut MonoTime) -> Option<u32> {
-        (0..10_000).find(|_| {
-            *now = *now + view.config.timing.election_timeout;
-            placement.check(view, *now).is_some()
-        })
-    }
 
     #[test]
-    fn the_wait_doubles_up_to_128_times_the_first_wait_and_is_reset_after_2560_timeouts() {
-        let config = EngineConfig {
-            node: NodeId(1),
-            store: None,
-            boot: 1,
-            seed: 0,
-            timing: Timing::default(),
-            limits: Limits::default(),
-            write_quorum: WriteQuorum::Majority,
-            options: Default::default(),
-            first_engine: None,
-        };
-        let member = |id: u8| {
-            (NodeId(id.into()), Member { address: format!("node{id}:7000"), store: StoreId(id.into()), priority: id })
-        };
-        let members = Membership::of_voters([1, 2].map(member));
-        let (applied, disk_latency, reached) = (LogIndex::ZERO, Duration::ZERO, [NodeId(1)].into());
-        let report = Report { requested_at_micros: 0, ballot: Ballot::ZERO, applied, disk_latency, reached };
-        let (mut placement, mut reports, mut now) = (Placement::default(), Reports::default(), MonoTime::default());
-        reports.record(NodeId(2), report, now);
-        let view =
-            ClusterView { config: &config, members: &members, reports: &reports, disk_latency, persisted: WriteId(0) };
-
-        for expected in [10, 20, 40, 80, 160, 320, 640, 1280, 1280] {
-            assert_eq!(wait_for_transfer(&mut placement, &view, &mut now), Some(expected));
+    fn the_pause_grows_fourfold_up_to_2048_timeouts_and_is_reset_after_a_quiet_period() {
+        let (mut series, mut now, timeout) =
+            (Series::default(), MonoTime::default(), Timing::default().election_timeout);
+        for (quiet_timeouts, expected) in [(0, 8), (0, 32), (0, 128), (0, 512), (0, 2048), (0, 2048), (7 * 2048, 8)] {
+            now = now + timeout * quiet_timeouts;
+            series.record_transfer(now, timeout);
+            let pause = (0..10_000).find(|timeouts| !series.is_paused(now + timeout * *timeouts, timeout));
+            assert_eq!(pause, Some(expected));
+            now = now + timeout * expected;
         }
-        now = now + 2560 * config.timing.election_timeout;
-        assert_eq!(wait_for_transfer(&mut placement, &view, &mut now), Some(10));
     }
 }

@@ -28,7 +28,7 @@
 
 use consensus_api::{Lane, MonoTime, NodeId, Outgoing, Protocol, ProtocolInput, WriteId};
 
-use crate::probe::{Probe, Report};
+use crate::probe::Probe;
 use crate::{EngineMessage, ProtocolEngine};
 
 /// Probes that are repeated every heartbeat interval until a quorum has reported.
@@ -48,32 +48,16 @@ enum Purpose {
 impl<P: Protocol> ProtocolEngine<P> {
     pub(crate) fn on_probe(&mut self, from: NodeId, probe: Probe) {
         match probe {
-            Probe::Request { .. } | Probe::Measure(_) if self.is_disk_stalled() => {}
+            Probe::Request(_) if self.is_disk_stalled() => {}
             Probe::Clock(log_time) => self.on_clock_reading(from, log_time),
             Probe::Confirm(index) => self.on_confirm(from, index),
             Probe::Confirmed(index) => self.on_confirmed(from, index),
             Probe::Trial(commit_time) => self.on_trial(from, commit_time),
             Probe::TrialFailed => self.on_trial_failed(from),
-            Probe::Measure(request) => self.on_measure(from, request),
-            Probe::Measurement(measurement) => self.on_measurement(from, *measurement),
-            Probe::Request { sent_at_micros, probes_voters } => {
-                self.reports.expire(self.now, self.config.timing.election_timeout);
-                let report = Report {
-                    requested_at_micros: sent_at_micros,
-                    ballot: self.leadership.ballot,
-                    applied: self.apply_queue.applied(),
-                    disk_latency: self.disk.median_latency(),
-                    reached: self.reports.senders(),
-                };
-                self.send_probe(from, Probe::Report(report));
-                if probes_voters {
-                    self.probe_voters(&[]);
-                }
-            }
+            Probe::Request(request) => self.on_report_request(from, request),
             Probe::Report(report) => {
                 let is_deposed = self.leadership.is_suspended && report.ballot.round > self.leadership.ballot.round;
-                self.reports.record(from, report, self.now);
-                self.reports.expire(self.now, self.config.timing.election_timeout);
+                self.record_report(from, *report);
                 self.step_protocol(if is_deposed { ProtocolInput::StepDown } else { ProtocolInput::Tick });
             }
         }
@@ -116,12 +100,11 @@ impl<P: Protocol> ProtocolEngine<P> {
             self.follow_leadership();
         } else if now >= probe.send_at {
             self.quorum_probe = Some(QuorumProbe { send_at: now + self.config.timing.heartbeat_interval, ..probe });
-            self.probe_voters(&[]);
+            self.probe_voters(false, |_| false);
         }
     }
 
-    fn has_quorum_reported(&mut self, probe: QuorumProbe) -> bool {
-        self.reports.expire(self.now, self.config.timing.election_timeout);
+    fn has_quorum_reported(&self, probe: QuorumProbe) -> bool {
         let members = self.protocol.status().membership;
         let quorums = match probe.purpose {
             Purpose::Resume => members.quorums().for_writes(self.config.write_quorum),
@@ -130,24 +113,8 @@ impl<P: Protocol> ProtocolEngine<P> {
         quorums.reached(|node| node == self.config.node || self.has_reported(node, probe.started_at))
     }
 
-    /// Returns whether the node has responded to a probe that was sent at `since` or later.
-    pub(super) fn has_reported(&self, node: NodeId, since: MonoTime) -> bool {
-        self.reports.get(node).is_some_and(|report| report.requested_at() >= since)
-    }
-
     pub(crate) fn quorum_probe_deadline(&self) -> MonoTime {
         self.quorum_probe.map_or(MonoTime::NEVER, |probe| probe.send_at)
-    }
-
-    /// Probes all voters, and asks the voters in `successors` to probe all voters too.
-    pub(crate) fn probe_voters(&mut self, successors: &[NodeId]) {
-        let (me, members) = (self.config.node, self.protocol.status().membership);
-        for voter in members.all_voters().filter(|node| *node != me) {
-            self.send_probe(
-                voter,
-                Probe::Request { sent_at_micros: self.now.micros, probes_voters: successors.contains(&voter) },
-            );
-        }
     }
 
     pub(crate) fn send_probe(&mut self, to: NodeId, probe: Probe) {

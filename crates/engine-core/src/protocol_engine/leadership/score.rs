@@ -24,13 +24,12 @@ pub(super) struct Workload<'a> {
     /// The rate of requests of each voter that some voter reaches, in any common unit.
     pub(super) rates: BTreeMap<NodeId, u32>,
     pub(super) write_quorums: Quorums<'a>,
-    pub(super) sync: Duration,
     /// What a request costs whose origin does not reach the leader.
     pub(super) unreachable: Duration,
 }
 
 /// The latencies under one leader.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Score {
     /// The mean latency of a put.
     pub(super) put: Duration,
@@ -39,8 +38,8 @@ pub(super) struct Score {
 }
 
 impl Workload<'_> {
-    /// Returns the score of a voter with these round trips, or `None` if it reaches no write quorum.
-    pub(super) fn score(&self, leader: NodeId, round_trips: &RoundTrips) -> Option<Score> {
+    /// Returns the score of a voter with these round trips and this duration of a sync, or `None` if it reaches no write quorum.
+    pub(super) fn score(&self, leader: NodeId, round_trips: &RoundTrips, sync: Duration) -> Option<Score> {
         let round_trip = |node| if node == leader { Some(Duration::ZERO) } else { round_trips.get(&node).copied() };
         let Reverse(to_quorum) = self.write_quorums.highest(|node| round_trip(node).map(Reverse))?;
         let (total, equal) = (self.rates.values().copied().map(f64::from).sum::<f64>(), 1.0 / self.rates.len() as f64);
@@ -49,7 +48,7 @@ impl Workload<'_> {
             let weight = EQUAL_WEIGHT * equal + (1.0 - EQUAL_WEIGHT) * share;
             round_trip(*origin).unwrap_or(Duration::MAX).min(self.unreachable).mul_f64(weight)
         });
-        let commit = to_quorum.saturating_add(self.sync);
+        let commit = to_quorum.saturating_add(sync);
         Some(Score { put: to_leader.fold(commit, Duration::saturating_add), commit })
     }
 }

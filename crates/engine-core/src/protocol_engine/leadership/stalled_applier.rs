@@ -4,7 +4,7 @@
 //! a voter that has applied more should lead. If the same command hangs at every node, no voter is ahead for long, and
 //! the transfers end.
 
-use consensus_api::{LogIndex, Membership, MonoTime, NodeId, Protocol};
+use consensus_api::{EngineStatus, LogIndex, MonoTime, NodeId, Protocol};
 
 use crate::ProtocolEngine;
 use crate::detector::stall_timeout;
@@ -29,11 +29,12 @@ impl<P: Protocol> ProtocolEngine<P> {
         self.now.since(wait.since) >= stall_timeout(&self.config.timing)
     }
 
-    /// Returns the voter that has applied the most, if that is more than this node has applied. The wait then starts
-    /// again, since a leader rejects requests during each attempt to transfer its leadership.
-    pub(super) fn take_voter_ahead(&mut self, members: &Membership) -> Option<NodeId> {
-        let reported = members.voters.iter().filter_map(|voter| Some((self.reports.get(*voter)?.applied, *voter)));
-        let (_, voter) = reported.max().filter(|(applied, _)| *applied > self.apply_queue.applied())?;
+    /// Returns the best of the voters that have applied more than this node. The wait then starts again, since a leader
+    /// rejects requests during each attempt to transfer its leadership.
+    pub(super) fn take_voter_ahead(&mut self, status: &EngineStatus) -> Option<NodeId> {
+        let is_ahead =
+            |voter: &NodeId| self.current_report(*voter).is_some_and(|it| it.applied > self.apply_queue.applied());
+        let voter = self.best_of(status.membership.voters.iter().copied().filter(is_ahead), status)?;
         self.apply_wait = None;
         Some(voter)
     }

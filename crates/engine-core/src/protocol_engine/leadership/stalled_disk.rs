@@ -6,7 +6,7 @@
 
 use consensus_api::{NodeId, Protocol};
 
-use super::placement::{MUCH_SLOWER, SLOW_DISK_HANDOVER};
+use super::rank::{MUCH_SLOWER, SLOW_DISK_HANDOVER};
 use super::transfer::{Extension, TransferReason};
 use crate::ProtocolEngine;
 use crate::detector::stall_timeout;
@@ -80,8 +80,9 @@ impl<P: Protocol> ProtocolEngine<P> {
     /// Returns whether no peer's disk is much faster than the write in progress. If all syncs take a second, a write of three
     /// seconds costs less than the election that would avoid it.
     fn is_disk_like_peers(&self) -> bool {
-        let fastest = self.measurements.fastest_disk().filter(|_| self.config.options.is_on(&SLOW_DISK_HANDOVER));
-        fastest.is_some_and(|peer| !MUCH_SLOWER.is_exceeded(self.disk.busy_for(self.now), peer))
+        let fastest = self.peers().map(|(_, peer)| peer.report.recent_disk_latency).min();
+        self.config.options.is_on(&SLOW_DISK_HANDOVER)
+            && fastest.is_some_and(|peer| !MUCH_SLOWER.is_exceeded(self.disk.busy_for(self.now), peer))
     }
 
     /// Returns whether the others might commit what this leader cannot. Suppose that the disk of leader 1 of five hangs,

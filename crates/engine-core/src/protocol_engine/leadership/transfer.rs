@@ -1,7 +1,5 @@
 //! Starts leadership transfers, and ends those that time out (Raft thesis §3.10).
 
-use std::cmp::Reverse;
-
 use consensus_api::{LogIndex, MonoTime, NodeId, Protocol, Rejected, Rejection, RequestId};
 
 use crate::ProtocolEngine;
@@ -27,10 +25,8 @@ pub(crate) enum TransferReason {
     DiskStalled(Extension),
     /// The leader's state machine hangs.
     ApplierStalled,
-    /// Another voter has a higher priority or a much faster disk.
-    Placement,
-    /// Puts would be faster under another voter. Slow links need more time, so the transfer is repeated until `until`.
-    Slow {
+    /// Another voter would be a better leader. Slow links need more time, so the transfer is repeated until `until`.
+    Placement {
         until: MonoTime,
     },
 }
@@ -40,7 +36,7 @@ pub(crate) enum TransferReason {
 pub(crate) struct Transfers {
     pub(super) pending: Option<(TransferReason, Transfer)>,
     // The last successor that failed to take over in time.
-    failed: Option<NodeId>,
+    pub(super) failed: Option<NodeId>,
     // Until then, a stalled disk starts no further transfer.
     pub(super) paused_until: MonoTime,
 }
@@ -88,17 +84,10 @@ impl<P: Protocol> ProtocolEngine<P> {
         Ok(())
     }
 
-    /// Returns the best successor among the active voters that keep up: by priority, then by the length of the log, then by
-    /// the lowest id. A voter that has just failed to take over is the last choice.
+    /// Returns the active voter with the highest rank.
     fn successor(&self) -> Option<NodeId> {
-        let (status, failed) = (self.protocol.status(), self.transfers.failed);
-        let voters = status.membership.voters.iter().copied().filter(|node| self.protocol.is_active(*node));
-        voters.max_by_key(|node| {
-            let progress = status.progress.get(node).copied();
-            let priority =
-                (progress >= Some(self.placement.earlier_commit())).then(|| status.membership.priority(*node));
-            (Some(*node) != failed, priority, progress, Reverse(*node))
-        })
+        let status = self.protocol.status();
+        self.best_of(status.membership.voters.iter().copied().filter(|node| self.protocol.is_active(*node)), &status)
     }
 
     /// During a transfer, rejects requests and names the successor.
@@ -116,7 +105,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         if self.extend_transfer(reason, transfer.to) {
             return None;
         }
-        if matches!(reason, TransferReason::Slow { until } if self.now < until)
+        if matches!(reason, TransferReason::Placement { until } if self.now < until)
             && self.begin_transfer(reason, Some(transfer.to)).is_ok()
         {
             return None;

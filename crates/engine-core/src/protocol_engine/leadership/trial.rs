@@ -1,4 +1,4 @@
-//! Undoes a move to a [faster leader](super::slow_leader) that has turned out to be slower.
+//! Undoes a move to a [faster leader](super::placement) that has turned out to be slower.
 //!
 //! A score knows round trips, but no bandwidth. A voter with a thin uplink therefore looks good until it has to send all
 //! entries. So its predecessor tells it how long commits have taken, and it returns the leadership if its own commits take
@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use consensus_api::{EngineStatus, LogIndex, MonoTime, NodeId, Protocol};
 
-use super::placement::CLEARLY_SLOWER;
-use super::slow_leader::{FasterLeader, PAUSE_TIMEOUTS_MAX};
+use super::placement::{BetterLeader, PAUSE_TIMEOUTS_MAX};
+use super::rank::CLEARLY_SLOWER;
 use crate::ProtocolEngine;
 use crate::probe::Probe;
 
@@ -60,15 +60,15 @@ impl Trials {
 impl<P: Protocol> ProtocolEngine<P> {
     /// Measures the commits at one of the leader's checks, if a trial runs or may begin. Returns the predecessor if this
     /// leader has failed its trial.
-    pub(super) fn observe_trial(&mut self, status: &EngineStatus) -> Option<FasterLeader> {
+    pub(super) fn observe_trial(&mut self, status: &EngineStatus) -> Option<BetterLeader> {
         self.trials.own.take_if(|(_, _, until)| self.now >= *until);
-        if self.trials.own.is_none() && !self.slow_leader.has_candidates() {
+        if self.trials.own.is_none() && self.placement.candidates().next().is_none() {
             self.trials.forget_samples();
             return None;
         }
         self.trials.sample(status, self.now);
         let (predecessor, its_commit_time, until) = self.trials.own?;
-        let score = self.workload(&status.membership).score(self.config.node, &self.measurements.round_trips())?;
+        let score = self.score_of(self.config.node, &status.membership)?;
         let has_failed = CLEARLY_SLOWER.is_exceeded(self.trials.commit_time(), its_commit_time.max(score.commit));
         if !has_failed || !status.membership.is_voter(predecessor) || self.is_inactive(predecessor) {
             return None;
