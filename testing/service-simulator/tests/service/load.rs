@@ -4,13 +4,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{NodeId, SeededRandom};
+use engine_core::ProtocolEngine;
+use engine_kit::{Kit, Rules};
 use etcd_proto::{PutRequest, PutResponse};
 use futures_util::future::join_all;
 use kv_cli::grpc::{Channel, Method};
 use kv_client::{Client, HttpClient, WriteOptions};
 use runtime::time::{Instant, sleep};
 use service_simulator::peers::Path;
-use service_simulator::{Cluster, Port};
+use service_simulator::{Cluster, Costs, Port};
 
 use crate::{SECOND, etcd, http, put, start};
 
@@ -104,6 +106,47 @@ async fn below_half_of_the_capacity_a_put_takes_only_what_its_protocol_needs(eng
         let limit = 2 * hops * one_way + 2 * sync + hops * SECOND / puts_per_s + MARGIN;
         assert_within(limit, &client.offer(3 * puts_per_s, 3 * SECOND, bytes as usize).await, (seed, api));
     }
+}
+
+/// The kit's protocols differ in their rounds and in the copies of a value, so a run without admission shows what each needs.
+async fn slowest_put_of_all_nodes(engine: &str, seed: u64, has_admission: bool) -> Duration {
+    let mut random = SeededRandom::new(seed);
+    let (one_way, sync) = (MILLISECOND * (1 << random.below(7)), MILLISECOND * (1 << random.below(6)));
+    let (puts_per_s, bytes) = (2 << random.below(3), 1000 << random.below(5));
+    let options = ["replace-slow-leader=false".to_owned(), format!("admission={has_admission}")];
+    let flags =
+        options.map(|option| format!("--engine-option={option}")).into_iter().chain([format!("--engine={engine}")]);
+    let cluster = Cluster::new(vec![flags.collect(); 3], 3, &Costs::typical()).unwrap();
+    let ids = crate::leader_first(&cluster).await;
+    // A link may carry the values of all three nodes twice.
+    let bytes_per_second = Some((bytes + 1000) * u64::from(puts_per_s) * 6 * 5 / 2);
+    cluster.set_paths(|_, _, lan| Path { delay_us: one_way.as_micros() as u64, bytes_per_second, ..lan });
+    ids.iter().for_each(|id| cluster.change_costs(*id, |costs| costs.disk_delay = sync));
+    let clients = join_all(ids.into_iter().zip(APIS).map(|(id, api)| AnyClient::connect(api, &cluster, id))).await;
+    sleep(3 * SECOND).await;
+    let offers = clients.iter().zip(0..).map(async |(client, turn)| {
+        sleep(SECOND * turn / (3 * puts_per_s)).await;
+        client.offer(3 * puts_per_s, 3 * SECOND, bytes as usize).await
+    });
+    join_all(offers).await.into_iter().flatten().map(Result::unwrap).max().unwrap()
+}
+
+fn assert_admission_delays_no_put<R: Rules>() {
+    kv_service::engines::add::<ProtocolEngine<Kit<R>>>();
+    for seed in 0..4 {
+        let [with, without] = [true, false].map(|has_admission| {
+            runtime::simulation::run(seed, slowest_put_of_all_nodes(R::INFO.name.as_str(), seed, has_admission))
+        });
+        assert!(with <= without + MILLISECOND, "seed {seed}: {with:?} with admission, and {without:?} without");
+    }
+}
+
+#[test]
+fn below_half_of_the_capacity_admission_delays_no_put_of_the_kits_engines() {
+    assert_admission_delays_no_put::<kit_engines::MultiPaxos>();
+    assert_admission_delays_no_put::<kit_engines::Mencius>();
+    assert_admission_delays_no_put::<kit_engines::FastPaxos>();
+    assert_admission_delays_no_put::<kit_engines::PigPaxos>();
 }
 
 async fn one_client_with_many_puts_in_flight_waits_for_one_round_trip(engine: &str) {
