@@ -12,6 +12,7 @@
 //! Neither the length of the path nor a caller's timeout enters these rules. Timeouts are only the backstop for a queue that
 //! no node measures, such as the queue of a transport that ignores the priorities of the lanes.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use consensus_api::{Limits, Pressure, Queue};
@@ -169,6 +170,9 @@ pub(super) struct Window {
     entries: usize,
     bytes: Limit,
     commands: Limit,
+    /// The load of the abandoned entries that are still in a queue, by the time of their admission. If it left the window with
+    /// its callers, impatient callers would fill the queue without a limit.
+    abandoned: BTreeMap<Instant, Load>,
     /// A round ends with the first entry that was admitted in it.
     round: u64,
     /// Since when entries have been in flight, and none has been applied.
@@ -191,6 +195,7 @@ impl Window {
                 initial: initial_commands as f64,
                 idle_growth_max: COMMANDS_IDLE_GROWTH_MAX,
             }),
+            abandoned: BTreeMap::new(),
             round: 0,
             unserved_since: None,
             has_timed_out: false,
@@ -202,11 +207,12 @@ impl Window {
         if self.entries == 0 && self.last_end.is_none_or(|at| now - at >= PRESSURE_MEMORY) {
             (self.unserved_since, self.has_timed_out) = (None, false);
         }
-        let mut load = Load { commands: usize::MAX, bytes: self.bytes_max.saturating_sub(self.bytes.in_flight) };
+        let mut load = Load { commands: usize::MAX, bytes: usize::MAX };
         if self.follows_pressure {
             self.observe(pressure, now);
-            load = Load { commands: self.commands.room(), bytes: self.bytes.room().min(load.bytes) };
+            load = Load { commands: self.commands.room(), bytes: self.bytes.room() };
         }
+        load.bytes = load.bytes.min(self.bytes_max.saturating_sub(self.bytes.in_flight));
         let is_under_pressure = self.bytes.full.or(self.commands.full).is_some();
         Room { load, entries: self.entries_max.saturating_sub(self.entries), is_under_pressure }
     }
@@ -226,8 +232,12 @@ impl Window {
 
     pub(super) fn end(&mut self, ticket: Ticket, ending: Ending, pressure: Pressure, now: Instant) {
         self.entries -= 1;
-        self.bytes.in_flight -= ticket.load.bytes;
-        self.commands.in_flight -= ticket.load.commands;
+        if self.follows_pressure && ending == Ending::Abandoned {
+            let load = self.abandoned.entry(ticket.admitted_at).or_default();
+            *load = Load { commands: load.commands + ticket.load.commands, bytes: load.bytes + ticket.load.bytes };
+        } else {
+            self.release(ticket.load);
+        }
         self.last_end = Some(now);
         if !self.follows_pressure || ending == Ending::Rejected {
             return;
@@ -250,8 +260,18 @@ impl Window {
         }
     }
 
+    fn release(&mut self, load: Load) {
+        self.bytes.in_flight -= load.bytes;
+        self.commands.in_flight -= load.commands;
+    }
+
     /// Returns the waits that steer the bytes and the commands.
     fn observe(&mut self, Pressure { disk, link, state_machine, .. }: Pressure, now: Instant) -> (Duration, Duration) {
+        let wait = disk.max(link).max(state_machine);
+        while let Some(oldest) = self.abandoned.first_entry().filter(|oldest| now - *oldest.key() >= wait) {
+            let load = oldest.remove();
+            self.release(load);
+        }
         let of_bytes = if self.has_timed_out && disk.max(link) <= WAIT_TARGET {
             (UNSERVED_MAX, Queue::Commit)
         } else if disk > link {
