@@ -222,6 +222,7 @@ impl<R: Rules> Kit<R> {
             Body::TimeoutNow { ballot } if ballot == self.election.ballot => self.claim(),
             Body::TimeoutNow { .. } => {}
             Body::Link(frame) => self.on_frame(from, frame),
+            Body::ForwardReport(missing) => _ = self.commands.on_missing(missing),
             Body::ReadQuery { boot, round } => self.on_read_query(from, boot, round),
             Body::ReadReport { boot, round, last } => self.on_read_report(from, (boot, round), last),
         }

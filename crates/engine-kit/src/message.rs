@@ -47,6 +47,9 @@ pub(crate) enum Body<M> {
         round: u64,
         last: LogIndex,
     },
+    /// Responds to [`Item::ForwardQuery`] with the commands that the coordinator lacks. A link would not carry it to a learner
+    /// or to a node that lags.
+    ForwardReport(Vec<RequestId>),
 }
 
 /// What each node tells each peer once per heartbeat interval.
@@ -79,8 +82,6 @@ pub(crate) enum Item<M> {
     Forward(Value),
     /// Asks the coordinator which of these forwarded commands it lacks.
     ForwardQuery(Vec<RequestId>),
-    /// Responds to a query with the commands that the coordinator lacks, if there are any.
-    ForwardReport(Vec<RequestId>),
 }
 
 /// A message of a [link](crate::link).

@@ -13,7 +13,7 @@ use engine_core::outbox::{Outbox, State};
 
 use super::Kit;
 use crate::context::Rules;
-use crate::message::Item;
+use crate::message::{Body, Item};
 use crate::value::Value;
 
 /// A command that has lost this many slots goes to the coordinator. A distant node could otherwise lose every race.
@@ -100,7 +100,7 @@ impl<R: Rules> Kit<R> {
     pub(super) fn on_forward_query(&mut self, from: NodeId, mut ids: Vec<RequestId>) {
         ids.retain(|id| !self.proposals.has_accepted(*id));
         if !ids.is_empty() {
-            self.queue(from, Item::ForwardReport(ids));
+            self.send(from, Body::ForwardReport(ids));
         }
     }
 

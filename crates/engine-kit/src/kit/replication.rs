@@ -135,7 +135,6 @@ impl<R: Rules> Kit<R> {
                 Item::Rules(message) => self.deliver(from, message),
                 Item::Forward(value) => self.on_forward(value),
                 Item::ForwardQuery(ids) => self.on_forward_query(from, ids),
-                Item::ForwardReport(missing) => _ = self.commands.on_missing(missing),
             }
         }
     }
