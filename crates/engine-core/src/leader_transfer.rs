@@ -10,8 +10,8 @@
 //! ```
 //!
 //! Safety does not depend on the transfer, since the successor campaigns like any other voter. The successor may still
-//! act on a late `TimeoutNow` after the timeout. A leader whose disk hangs repeats the transfer at once if the
-//! other disks are slow.
+//! act on a late `TimeoutNow` after the timeout. A leader that hands over by its own decision repeats the transfer
+//! at once while slow disks or links explain the delay.
 
 use std::time::Duration;
 

@@ -75,6 +75,11 @@ impl Report {
     pub fn requested_at(&self) -> MonoTime {
         MonoTime::from_micros(self.request.sent_at_micros)
     }
+
+    /// Returns whether the node's state machine keeps up with the sender of the request.
+    pub fn keeps_up(&self) -> bool {
+        self.applied >= self.request.must_have_applied
+    }
 }
 
 /// A series of moves of the leadership for one reason. The longer it is, the longer the next move waits.

@@ -1,6 +1,12 @@
 //! Leadership transfer. `shared_rules.rs` has the rules that Multi-Paxos shares.
 
+use std::time::Duration;
+
+use engine_core::EngineMessage;
+use engine_core::probe::Probe;
+use engine_raft::RaftProtocol;
 use std::sync::Arc;
+use testkit::cluster::Cluster;
 
 use consensus_api::{Engine, Input, LogIndex, NodeId, ReadMode, Rejection, Role};
 use engine_core::leader_transfer::TimeoutNow;
@@ -126,4 +132,24 @@ fn a_membership_change_completes_despite_a_transfer() {
     assert!(leaders.len() == 1 && [1, 4, 5].contains(&leaders[0]), "{leaders:?}");
     assert_eq!(cluster.nodes[&leaders[0]].engine.status().membership, Arc::new(members(3, &[1, 4, 5], &[])));
     assert!(cluster.nodes[&leaders[0]].engine.status().commit_index > LogIndex(4));
+}
+
+#[test]
+fn a_leader_that_has_failed_its_trial_resumes_if_its_predecessor_is_down() {
+    let mut cluster = Cluster::<RaftProtocol>::new(1..=5, &voters(&[1, 2, 3, 4, 5]), |_| {}).with_tick_ms(2);
+    cluster.elect(1);
+    cluster.run(200);
+    cluster.set_sync_ms(&[2, 3, 4, 5], 60);
+    cluster.node(1).receive_any(2, EngineMessage::Probe(Probe::Trial(Duration::ZERO)));
+    let mut is_transferring = |_: &u32| {
+        cluster.propose(1);
+        cluster.run(4);
+        cluster.node(1).rejections() == [Rejection::NotLeader { leader: Some(NodeId(2)) }]
+    };
+    assert!((0..100).find(&mut is_transferring).is_some());
+    cluster.paused.insert(2);
+    cluster.run(300);
+    let id = cluster.propose(1);
+    cluster.run(200);
+    assert!(cluster.has_applied(1, id));
 }

@@ -363,7 +363,7 @@ impl HttpTestClient {
         .await;
     }
 
-    /// Transfers leadership to this node; with `None` to the voter with the longest log.
+    /// Transfers leadership to this node; with `None` to the best successor.
     pub async fn transfer(&self, to: Option<u64>) -> Result<TransferReply, HttpError> {
         let to = to.map_or_else(String::new, |to| format!("?to={to}"));
         self.call(Method::POST, &format!("/v1/leader/transfer{to}")).await

@@ -15,6 +15,7 @@ scenarios! {
         leadership_returns_to_the_preferred_node_after_an_operators_transfer,
         a_preferred_node_that_is_down_or_lags_receives_no_leadership,
         a_preferred_node_that_is_partly_connected_receives_no_leadership,
+        a_preferred_node_that_is_partly_connected_is_no_successor,
         a_preferred_node_that_keeps_failing_leads_less_and_less_often,
         a_leader_with_a_slow_disk_hands_over_once,
         a_leader_with_a_slow_disk_stays_if_the_option_is_off,
@@ -111,6 +112,18 @@ fn a_preferred_node_that_is_partly_connected_receives_no_leadership<P: MessageNa
     assert_eq!(new_leaders_under_load(&mut sim, 25), []);
     sim.world.restore_links();
     assert_eq!(new_leaders_under_load(&mut sim, 14), [FIVE]);
+}
+
+fn a_preferred_node_that_is_partly_connected_is_no_successor<P: MessageNames>() {
+    let mut sim = monitored::<P>(5);
+    set_priorities(&mut sim, &[(ONE, 2), (FIVE, 1)]);
+    for other in [TWO, THREE, FOUR] {
+        sim.disconnect(FIVE, other);
+    }
+    sim.run(5);
+    no_violation(sim.world.transfer_leadership(ONE, None));
+    sim.run_for(election_timeouts(1) / 2);
+    assert!(sim.leads(TWO));
 }
 
 /// Node 3 fails whenever it leads. Each wait of ten election timeouts follows a pause of 0, 8, 32 and 128.

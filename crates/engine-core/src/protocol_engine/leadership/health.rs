@@ -1,8 +1,8 @@
 //! The health table, which has each peer's latest [`Report`] and the round trip to it. Every rule about leadership reads it.
 //!
 //! The leader probes each voter once per election timeout, whatever the options say, and at each of its checks while a
-//! decision is in sight. The voters probe each other only when they are asked to, so a healthy cluster in one region sends
-//! nothing between its followers.
+//! decision is in sight. The voters probe each other only when they are asked to, so a healthy cluster in one region and
+//! without priorities sends nothing between its followers.
 //!
 //! A round trip is the minimum of the last samples. A leader is busier than its followers, so the median would make every
 //! leader of a loaded cluster look slow.
@@ -100,8 +100,11 @@ impl<P: Protocol> ProtocolEngine<P> {
             self.health.probed_at = self.now;
             let is_near =
                 |node| node == self.config.node || self.peer(node).is_some_and(|it| it.samples[0] <= NEGLIGIBLE);
-            let are_all_near = self.protocol.status().membership.all_voters().all(is_near);
-            self.probe_voters(wanted.is_none(), |voter| !are_all_near || wanted.unwrap_or_default().contains(&voter));
+            let members = self.protocol.status().membership;
+            let are_all_near = members.all_voters().all(is_near);
+            // A voter with a priority may have to take over at any time.
+            let may_lead = |voter| members.priority(voter) > 0 || wanted.unwrap_or_default().contains(&voter);
+            self.probe_voters(wanted.is_none(), |voter| !are_all_near || may_lead(voter));
         }
     }
 

@@ -213,16 +213,16 @@ impl<P: Protocol> ProtocolEngine<P> {
     fn is_much_slower_than(&self, node: NodeId, members: &Membership) -> bool {
         let scores = self.score_of(self.config.node, members).zip(self.score_of(node, members));
         self.relieves_slow_disk(node, members)
-            || scores.is_some_and(|(own, other)| MUCH_SLOWER.is_exceeded(own.commit, other.commit))
+            || self.is_faster(node, members)
+                && scores.is_some_and(|(own, other)| MUCH_SLOWER.is_exceeded(own.commit, other.commit))
     }
 
     pub(super) fn is_healthy(&self, node: NodeId, members: &Membership) -> bool {
         let Some(report) = self.peer(node).map(|peer| &peer.report) else { return false };
-        let reaches = |voter| voter == node || voter == self.config.node || report.round_trips.contains_key(&voter);
-        report.applied >= report.request.must_have_applied
+        report.keeps_up()
             && !self.has_slow_disk(node, members, &CLEARLY_SLOWER)
-            && self.peers().all(|(voter, _)| reaches(voter))
-            && members.quorums().for_elections(self.config.write_quorum).reached(reaches)
+            && self.peers().all(|(voter, _)| voter == node || report.round_trips.contains_key(&voter))
+            && self.reaches_quorum(node, report, members)
     }
 }
 

@@ -11,6 +11,7 @@ use consensus_api::{EngineOption, EngineStatus, LogIndex, Membership, NodeId, Pr
 use super::health::NEGLIGIBLE;
 use super::score::{Score, Workload};
 use crate::ProtocolEngine;
+use crate::probe::Report;
 
 /// The option that every [`ProtocolEngine`] declares. If it is off, a leader ignores disk latencies.
 pub const SLOW_DISK_HANDOVER: EngineOption = EngineOption::optimisation(
@@ -48,6 +49,7 @@ impl Threshold {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     has_not_failed: bool,
+    may_win: bool,
     keeps_up: bool,
     has_fast_disk: bool,
     priority: u8,
@@ -63,11 +65,13 @@ impl<P: Protocol> ProtocolEngine<P> {
     pub(super) fn best_of(&self, voters: impl Iterator<Item = NodeId>, status: &EngineStatus) -> Option<NodeId> {
         let members = &status.membership;
         voters.max_by_key(|node| {
-            let progress = status.progress.get(node).copied();
+            let (progress, report) = (status.progress.get(node).copied(), self.peer(*node).map(|peer| &peer.report));
             let score = self.score_of(*node, members).filter(|_| self.config.options.is_on(&REPLACE_SLOW_LEADER));
             Rank {
                 has_not_failed: self.transfers.failed != Some(*node) && !self.trials.has_failed(*node, self.now),
-                keeps_up: progress >= Some(self.placement.earlier_commit()),
+                // A voter that was not asked to probe the others reports no round trips.
+                may_win: report.is_none_or(|it| it.round_trips.is_empty() || self.reaches_quorum(*node, it, members)),
+                keeps_up: progress >= Some(self.placement.earlier_commit()) && report.is_none_or(Report::keeps_up),
                 has_fast_disk: !self.has_slow_disk(*node, members, &CLEARLY_SLOWER),
                 priority: members.priority(*node),
                 latency: score.map(|score| Reverse(score.put.as_micros() / NEGLIGIBLE.as_micros())),
@@ -75,6 +79,12 @@ impl<P: Protocol> ProtocolEngine<P> {
                 id: Reverse(*node),
             }
         })
+    }
+
+    /// Returns whether the voter with this report reaches an election quorum.
+    pub(super) fn reaches_quorum(&self, node: NodeId, report: &Report, members: &Membership) -> bool {
+        let reaches = |voter| voter == node || voter == self.config.node || report.round_trips.contains_key(&voter);
+        members.quorums().for_elections(self.config.write_quorum).reached(reaches)
     }
 
     /// Returns a voter's latencies as the leader, or `None` unless it has measured all links that this node has measured. A

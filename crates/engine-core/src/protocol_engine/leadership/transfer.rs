@@ -25,7 +25,8 @@ pub(crate) enum TransferReason {
     DiskStalled(Extension),
     /// The leader's state machine hangs.
     ApplierStalled,
-    /// Another voter would be a better leader. Slow links need more time, so the transfer is repeated until `until`.
+    /// Another voter would be a better leader. Slow links need more time, so the transfer is repeated until `until`, while that
+    /// voter responds.
     Placement {
         until: MonoTime,
     },
@@ -106,6 +107,7 @@ impl<P: Protocol> ProtocolEngine<P> {
             return None;
         }
         if matches!(reason, TransferReason::Placement { until } if self.now < until)
+            && self.is_active(transfer.to)
             && self.begin_transfer(reason, Some(transfer.to)).is_ok()
         {
             return None;

@@ -70,7 +70,11 @@ impl<P: Protocol> ProtocolEngine<P> {
         let (predecessor, its_commit_time, until) = self.trials.own?;
         let score = self.score_of(self.config.node, &status.membership)?;
         let has_failed = CLEARLY_SLOWER.is_exceeded(self.trials.commit_time(), its_commit_time.max(score.commit));
-        if !has_failed || !status.membership.is_voter(predecessor) || self.is_inactive(predecessor) {
+        let members = &status.membership;
+        let could_lead = members.is_voter(predecessor)
+            && !self.is_inactive(predecessor)
+            && !self.has_slow_disk(predecessor, members, &CLEARLY_SLOWER);
+        if !has_failed || !could_lead {
             return None;
         }
         self.trials.own = None;
