@@ -83,16 +83,12 @@ impl<T: Target> Backlog<T> {
 
     /// Adds new writes. They get their turn with the next sweep, or earlier if the window has room for all.
     pub(super) fn extend(&mut self, arrivals: Vec<Waiting<T>>) {
+        let mut urgent = Vec::new();
         self.writes.reserve(arrivals.len());
-        let mut urgent = 0;
         for waiting in arrivals {
-            if waiting.write.class == Class::Urgent {
-                self.writes.insert(urgent, waiting);
-                urgent += 1;
-            } else {
-                self.writes.push_back(waiting);
-            }
+            if waiting.write.class == Class::Urgent { urgent.push(waiting) } else { self.writes.push_back(waiting) }
         }
+        urgent.into_iter().rev().for_each(|waiting| self.writes.push_front(waiting));
     }
 
     /// Takes the first write whose caller still waits.

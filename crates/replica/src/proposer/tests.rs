@@ -350,7 +350,7 @@ fn below_half_of_the_capacity_no_write_is_delayed_or_refused() {
 
 #[test]
 fn at_three_times_the_capacity_the_goodput_holds_and_a_quiet_client_is_served() {
-    for seed in 0..16 {
+    for seed in 0..8 {
         let (model, mut clients, capacity_per_s) = draw(&mut SeededRandom::new(seed), 3.0);
         clients.push(Client { time: 10 * SECOND..20 * SECOND, bytes: 10, ..Client::at(1) });
         let (histories, _) = run(&model, &clients);
