@@ -184,10 +184,12 @@ pub(crate) async fn prepare(arguments: NodeArgs, context: &CommandContext) -> Re
 
 pub(crate) async fn transfer(arguments: NodeArgs, context: &CommandContext) -> Result<(), CliError> {
     let reply = context.client.transfer(arguments.node, context.timeout()).await?;
-    context.print(&reply, || match (reply.leader_id, &reply.warning) {
-        (Some(leader), Some(warning)) => format!("node {leader} leads, but {warning}"),
-        (Some(leader), None) => format!("node {leader} leads"),
-        (None, _) => "leadership is transferred; 'status' shows the leader".to_owned(),
+    if let Some(warning) = &reply.warning {
+        eprintln!("kv-service: {warning}");
+    }
+    context.print(&reply, || match reply.leader_id {
+        Some(leader) => format!("node {leader} leads"),
+        None => "leadership is transferred; 'status' shows the leader".to_owned(),
     })
 }
 
