@@ -84,6 +84,7 @@ pub mod http;
 mod resolver;
 mod retry_budget;
 mod session_lifetime;
+mod silence;
 mod staggered;
 mod tls;
 

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! When the leader changes, the client connects to the new leader and then switches; until then the old node forwards
-//! requests. The client also leaves an unhealthy node: a node that is [silent](super::liveness), that leaves requests
+//! requests. The client also leaves an unhealthy node: a node that is [silent](crate::silence), that leaves requests
 //! outstanding for seconds, or that reports that it has no leader or no quorum. Outstanding requests are then sent
 //! again with their numbers in the session, so each write is still applied once.
 

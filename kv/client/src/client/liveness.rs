@@ -1,9 +1,5 @@
-//! Decides whether a node is silent, as opposed to slow. This module does no I/O and reads no clock.
-//!
-//! When a response is overdue, the client sends a probe, which is a frame without requests. A running node responds to
-//! it within a round trip, however long its requests take, unless it has said that it is busy. A node that is paused or
-//! partitioned from the client sends nothing. The node is silent if no byte arrives for three round trips. TCP's own
-//! acknowledgements prove nothing, because the kernel sends them for a paused process too.
+//! Decides when the connection for requests gets a [probe](crate::silence), which is a frame without requests. This module
+//! does no I/O and reads no clock.
 //!
 //! ```text
 //!   quiet ── a response is overdue ──▶ probe ── no byte in three checks ──▶ silent
@@ -18,13 +14,9 @@ use std::time::Duration;
 
 use runtime::time::Instant;
 
+use crate::silence::{CHECK_MARGIN, Probe};
 use crate::wire::ServerMessage;
 
-/// The time between two checks, beyond a round trip. It covers the scheduling of the node's threads.
-const CHECK_MARGIN: Duration = Duration::from_millis(5);
-/// The number of checks without a byte after which a node is silent.
-/// Checks are counted, and not their time, because a stall of the client itself must not count against the node.
-const MISSED_CHECKS: u32 = 3;
 /// The maximum time between probes, unless responses usually take longer. A client that only watches sends probes at
 /// this interval.
 const PROBE_INTERVAL_MAX: Duration = Duration::from_millis(100);
@@ -41,15 +33,6 @@ pub(super) enum Expected {
     /// The changes of watches, which may come at any time.
     Changes,
     Responses,
-}
-
-/// A probe after which no byte has arrived.
-#[derive(Debug)]
-struct Probe {
-    reads_before: u64,
-    check_due: Instant,
-    missed_checks: u32,
-    is_silent: bool,
 }
 
 /// The evidence that one node is running.
@@ -69,6 +52,8 @@ pub(super) struct Liveness {
     is_busy: bool,
     probed_at: Instant,
     probe: Option<Probe>,
+    /// The number of reads that had returned bytes before the probe.
+    reads_before: u64,
 }
 
 impl Liveness {
@@ -82,6 +67,7 @@ impl Liveness {
             is_busy: false,
             probed_at: now,
             probe: None,
+            reads_before: 0,
         }
     }
 
@@ -135,7 +121,7 @@ impl Liveness {
     }
 
     pub(super) fn is_silent(&self) -> bool {
-        self.probe.as_ref().is_some_and(|probe| probe.is_silent)
+        self.probe.as_ref().is_some_and(Probe::is_silent)
     }
 
     /// Returns whether the node is silent, but may yet turn out to have stalled.
@@ -150,7 +136,7 @@ impl Liveness {
     pub(super) fn next_check(&self, expected: Expected) -> Option<Instant> {
         let since = self.waiting_since.max(self.probed_at);
         match (&self.probe, expected) {
-            (Some(probe), _) => Some(probe.check_due),
+            (Some(probe), _) => Some(probe.check_due()),
             (None, Expected::Nothing) => None,
             (None, Expected::Changes) => Some(since + PROBE_INTERVAL_MAX),
             (None, Expected::Responses) => {
@@ -161,23 +147,20 @@ impl Liveness {
 
     /// Starts a probe, or checks the current probe against the number of `reads` that have returned bytes. Returns whether the caller must send a probe.
     pub(super) fn check(&mut self, reads: u64, tolerance: &mut StallTolerance, now: Instant) -> bool {
-        let check_due = now + self.round_trip + CHECK_MARGIN;
         let Some(probe) = &mut self.probe else {
-            self.probe = Some(Probe { reads_before: reads, check_due, missed_checks: 0, is_silent: false });
-            self.probed_at = now;
+            (self.probe, self.probed_at, self.reads_before) = (Some(Probe::sent(self.round_trip, now)), now, reads);
             return true;
         };
-        let silence = now.saturating_duration_since(self.probed_at);
-        if reads > probe.reads_before {
-            if probe.is_silent {
-                tolerance.on_silence_ended(silence, now);
+        if reads > self.reads_before {
+            if probe.is_silent() {
+                tolerance.on_silence_ended(now.saturating_duration_since(self.probed_at), now);
             }
             self.probe = None;
-            return false;
+        } else if self.is_busy {
+            probe.postpone(now);
+        } else {
+            probe.on_missed(tolerance.at(now), now);
         }
-        probe.missed_checks += u32::from(!self.is_busy);
-        probe.is_silent |= probe.missed_checks >= MISSED_CHECKS && silence >= tolerance.at(now);
-        probe.check_due = check_due;
         false
     }
 }

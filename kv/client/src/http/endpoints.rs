@@ -17,7 +17,7 @@
 //!   ** A node waits some time for a leader before it sends this response.
 //! ```
 //!
-//! A request that may be sent again does not wait for a [silent](super::liveness) node. A write without a session number
+//! A request that may be sent again does not wait for a [silent](crate::silence) node. A write without a session number
 //! has to wait, but later requests go to the next node.
 //!
 //! After all nodes have failed, the client waits and starts another round, until the timeout. It gives up earlier if

@@ -1,9 +1,8 @@
-//! Decides whether a node is silent, as opposed to slow.
+//! Decides when the HTTP client [probes](crate::silence) a node.
 //!
 //! The connections of a killed node are reset, but a paused or unreachable node just sends nothing. So if a request has
-//! to wait and no other request gets a response from its node, the client sends that node a probe, which a running node
-//! responds to at once. The node is silent if it stays behind another node that is probed later. The comparison needs
-//! no knowledge of the network's round trip, and a client whose own link is down leaves no node.
+//! to wait and no other request gets a response from its node, the client sends that node a probe. A probe may need a new
+//! connection, so its round trip is measured at the other nodes. A client whose own link is down therefore leaves no node.
 //!
 //! All requests of a client share one probe for each node, so an overloaded node gets few probes.
 
@@ -12,8 +11,10 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use runtime::time::{Instant, sleep};
+use runtime::time::{Instant, sleep, sleep_until};
 use tokio::sync::Mutex;
+
+use crate::silence::Probe;
 
 /// How long the client waits for a response before the first probe, for that probe before it probes other nodes, and
 /// at least after their response.
@@ -79,14 +80,19 @@ impl Liveness {
         }
     }
 
-    /// Probes the other nodes. Completes when one of them has responded, and three times its response time has passed.
+    /// Probes the other nodes. Completes when the node `at` is silent by the round trip of the first of them.
     async fn wait_for_other_node<F: Future<Output = bool>>(&self, at: usize, probe: &impl Fn(usize) -> F) {
         sleep(PROBE_DELAY).await;
         let since = Instant::now();
         let mut probes: FuturesUnordered<F> = (0..self.0.len()).filter(|other| *other != at).map(probe).collect();
         while let Some(has_responded) = probes.next().await {
             if has_responded {
-                return sleep(PROBE_DELAY + 3 * since.elapsed()).await;
+                let mut probe = Probe::sent(since.elapsed(), Instant::now());
+                while !probe.is_silent() {
+                    sleep_until(probe.check_due()).await;
+                    probe.on_missed(PROBE_DELAY, Instant::now());
+                }
+                return;
             }
         }
         std::future::pending().await

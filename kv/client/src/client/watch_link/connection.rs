@@ -1,4 +1,4 @@
-//! The task of a link. It leaves a node that is silent, that [knows no leader](LeaderLoss), or that ends a watch because it
+//! The task of a link. It leaves a node that is [silent](crate::silence), that [knows no leader](LeaderLoss), or that ends a watch because it
 //! cannot serve. The connection for requests is no evidence here: behind a load balancer it may lead to another node.
 
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use std::time::Duration;
 use consensus_api::ClusterId;
 use kv_api::wire::shared_watches::{WatchCommand, WatchMessage};
 use kv_api::wire::{FrameError, FrameReader, Purpose, WatchEvent, WatchRequest, append_frame};
-use runtime::time::{Instant, interval, sleep, sleep_until};
+use runtime::time::{Instant, sleep, sleep_until};
 use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::sync::{mpsc, watch};
 
@@ -22,12 +22,13 @@ use crate::client::driver::DriverStatus;
 use crate::client::leader_loss::LeaderLoss;
 use crate::client::request_tracker::RETRY_BACKOFF;
 use crate::client::stream_end::StreamEnd;
+use crate::silence::Probe;
 
-/// The time between two checks for received bytes, beyond a round trip. Each check without bytes sends a probe.
-const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// The number of checks without bytes after which a node is silent. It doubles with each silent node in a row, up to
-/// eight times its value: resuming thousands of watches is work, and may itself stall a node.
-const MISSED_CHECKS: u32 = 4;
+/// A connection that has received nothing for this long gets a probe.
+const QUIET_MAX: Duration = Duration::from_millis(200);
+/// The stall that a node may have. It doubles with each silent node in a row, up to eight times its value: resuming thousands
+/// of watches is work, and may itself stall a node.
+const STALL_TOLERATED: Duration = Duration::from_millis(300);
 /// After a connection has lasted for this long, the earlier failures do not count any more.
 const STABLE_TIME: Duration = Duration::from_secs(5);
 
@@ -120,7 +121,8 @@ struct Connection<'a> {
     /// The watch to which the next frame belongs.
     next_event_of: Option<u64>,
     unwritten: Vec<u8>,
-    checks_since_read: u32,
+    read_at: Instant,
+    probe: Option<Probe>,
 }
 
 impl<'a> Connection<'a> {
@@ -133,7 +135,8 @@ impl<'a> Connection<'a> {
             frames: FrameReader::new(),
             next_event_of: None,
             unwritten: Vec::new(),
-            checks_since_read: 0,
+            read_at: Instant::now(),
+            probe: None,
         }
     }
 
@@ -144,7 +147,7 @@ impl<'a> Connection<'a> {
         outgoing: &mut mpsc::UnboundedReceiver<Outgoing>,
         failures: u32,
     ) -> Result<Dialed, StreamEnd> {
-        let (mut checks, since) = (interval(CHECK_INTERVAL + self.round_trip), Instant::now());
+        let (mut check, since) = (Box::pin(sleep(QUIET_MAX)), Instant::now());
         let (mut search_due, mut search) = (None, Box::pin(nodes.dial_at(None)));
         loop {
             if search_due != self.leader_loss.search_due() {
@@ -164,7 +167,10 @@ impl<'a> Connection<'a> {
                     read.map_err(|error| StreamEnd::Interrupted(describe(&error)))?;
                     self.on_read()?;
                 }
-                _ = checks.tick() => self.check_liveness(if since.elapsed() < STABLE_TIME { failures } else { 0 })?,
+                () = &mut check => {
+                    let due = self.check_liveness(if since.elapsed() < STABLE_TIME { failures } else { 0 })?;
+                    check.set(sleep_until(due));
+                }
             }
         }
     }
@@ -182,16 +188,21 @@ impl<'a> Connection<'a> {
         append_frame(&command, &mut self.unwritten)
     }
 
-    /// Counts checks, and not their time, because a stall of the client itself must not count against the node.
-    fn check_liveness(&mut self, failures: u32) -> Result<(), StreamEnd> {
-        self.checks_since_read += 1;
-        if self.checks_since_read > MISSED_CHECKS << failures.min(3) {
+    /// Probes a quiet node, and returns the time of the next check.
+    fn check_liveness(&mut self, failures: u32) -> Result<Instant, StreamEnd> {
+        let now = Instant::now();
+        match &mut self.probe {
+            Some(probe) => probe.on_missed(STALL_TOLERATED * (1 << failures.min(3)), now),
+            None if now < self.read_at + QUIET_MAX => {}
+            None => {
+                append_frame(&WatchCommand::Probe, &mut self.unwritten)?;
+                self.probe = Some(Probe::sent(self.round_trip, now));
+            }
+        }
+        if self.probe.as_ref().is_some_and(Probe::is_silent) {
             return Err(StreamEnd::Interrupted("the node is silent".to_owned()));
         }
-        if self.checks_since_read > 1 {
-            append_frame(&WatchCommand::Probe, &mut self.unwritten)?;
-        }
-        Ok(())
+        Ok(self.probe.as_ref().map_or(self.read_at + QUIET_MAX, Probe::check_due))
     }
 
     /// Writes as much as the socket takes, and completes when bytes were read.
@@ -208,7 +219,7 @@ impl<'a> Connection<'a> {
     }
 
     fn on_read(&mut self) -> Result<(), StreamEnd> {
-        self.checks_since_read = 0;
+        (self.read_at, self.probe) = (Instant::now(), None);
         loop {
             let bytes = self.frames.next_frame_bytes();
             if let Some(id) = self.next_event_of {
