@@ -12,7 +12,6 @@ use twox_hash::XxHash3_64;
 use crate::error::KvError;
 use crate::sessions::Sessions;
 use crate::state::derived::DerivedItem;
-use crate::state::index::index_key::IndexKey;
 use crate::state::owner::Owner;
 use crate::state::scan::Located;
 use crate::state::scan::{Page, ScanLimits};
@@ -313,21 +312,12 @@ impl<'a> Overlay<'a> {
     }
 }
 
-/// Deletes the keys of a range in their order, a few at a time. Returns the size of the changes.
+/// Deletes the keys of a range in their order. Returns the size of the changes.
 fn delete_range(state: &mut State, range: &StagedRange, revision: u64, sessions: &mut Sessions) -> usize {
-    const STEP_KEYS: usize = 256;
-    let (mut bytes, mut deleted, mut step) = (0, 0, Vec::new());
-    state.reserve_deletions(range.count);
-    for _ in 0..range.count.div_ceil(STEP_KEYS) {
-        step.extend(state.keys_created_since(&range.keys, 0).take(STEP_KEYS).map(IndexKey::new));
-        deleted += step.len();
-        for key in step.drain(..) {
-            bytes += change_bytes(key.as_bytes(), 0);
-            if let Some(owner) = state.push_deletion(revision, key.clone()) {
-                sessions.remove_key(owner, key.as_bytes());
-            }
-        }
-    }
-    assert_eq!(deleted, range.count, "a range has changed since its deletion was staged");
+    let mut bytes = 0;
+    state.push_range_deletion(revision, (&range.keys, range.count), |key, owner| {
+        bytes += change_bytes(key, 0);
+        owner.into_iter().for_each(|owner| sessions.remove_key(owner, key));
+    });
     bytes
 }

@@ -12,6 +12,7 @@ mod sorted_runs;
 use kv_api::KeyRange;
 
 use self::counted_tree::{CountedTree, TreeBuilder, tree_bytes};
+use self::index_key::IndexKey;
 use self::packed_item::{TYPICAL_ITEM_BYTES, pack, unpack, unpack_owner};
 use self::packed_list::Entry;
 use super::IndexedItem;
@@ -58,6 +59,13 @@ impl Index {
 
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<IndexedItem> {
         self.tree.remove(key).map(|previous| self.on_removed(&previous))
+    }
+
+    /// Removes some of the first keys of a range, and returns them with their items. The range must have `count_max` keys.
+    pub(super) fn remove_first(&mut self, range: &KeyRange, count_max: usize) -> Vec<(IndexKey, IndexedItem)> {
+        let first = self.keys_created_since(range, 0).next().map(IndexKey::new);
+        let run = first.and_then(|first| self.tree.remove_run(first.as_bytes(), count_max)).unwrap_or_default();
+        run.iter().map(|(key, packed)| (IndexKey::new(key), self.on_removed(packed))).collect()
     }
 
     fn on_removed(&mut self, packed: &[u8]) -> IndexedItem {

@@ -204,7 +204,10 @@ impl State {
                 restored.move_into(&mut state);
                 match indexed {
                     Some(indexed) => state.log_put(revision, key.as_bytes(), indexed),
-                    None => drop(state.log_deletion(revision, key)),
+                    None => {
+                        let before = state.items.remove(key.as_bytes());
+                        state.log_deletion(revision, key, before);
+                    }
                 }
             }
         })?;
@@ -259,7 +262,8 @@ impl State {
     pub(crate) fn push(&mut self, change: Change, value_hash: u64) {
         let Change { revision, key, item } = &change;
         let Some(item) = item else {
-            self.push_deletion(*revision, IndexKey::new(key));
+            let before = self.items.remove(key);
+            self.push_deletion(*revision, IndexKey::new(key), before);
             return;
         };
         let (number, bytes) = (self.change_log.next_number(), change_bytes(key, item.value.len()));
@@ -276,30 +280,44 @@ impl State {
         self.recent.push_derived(key, item);
     }
 
-    /// Prepares for this many deletions, so that no large list is copied as it grows.
-    pub(crate) fn reserve_deletions(&mut self, count: usize) {
+    /// Deletes the `count` keys of a range in their order, and passes each of them with its owner to `on_deleted`.
+    pub(crate) fn push_range_deletion(
+        &mut self,
+        revision: u64,
+        (range, count): (&KeyRange, usize),
+        mut on_deleted: impl FnMut(&[u8], Option<Owner>),
+    ) {
+        assert_eq!(self.items.count(range), count, "a range has changed since its deletion was staged");
+        // Otherwise large lists would be copied as they grow.
         self.recent.reserve(count);
         self.deletions.reserve(count);
+        let rest = self.items.len() - count;
+        while self.items.len() > rest {
+            for (key, before) in self.items.remove_first(range, self.items.len() - rest) {
+                on_deleted(key.as_bytes(), before.owner);
+                self.push_deletion(revision, key, Some(before));
+            }
+        }
     }
 
-    /// Deletes a key, and returns its owner. The history keeps one copy of the key, in place of the index's copy.
-    pub(crate) fn push_deletion(&mut self, revision: u64, key: IndexKey) -> Option<Owner> {
+    /// Makes the deletion of a key visible that has left the index. The history keeps one copy of the key instead.
+    fn push_deletion(&mut self, revision: u64, key: IndexKey, before: Option<IndexedItem>) {
         self.revision = revision;
         self.recent.push_deletion(revision, key.clone());
-        self.log_deletion(revision, key)?.owner
+        self.log_deletion(revision, key, before);
     }
 
     /// Adds a put to the log, and its item to the index.
     fn log_put(&mut self, revision: u64, key: &[u8], indexed: IndexedItem) {
         let (bytes, footprint) = (change_bytes(key, indexed.value_bytes()), Footprint::of(key, indexed.value_bytes()));
-        let replaced = self.replace(key, Some(indexed)).map(|before| before.replaced(key));
+        let replaced = self.replace(key, indexed).map(|before| before.replaced(key));
         self.change_log.push(revision, bytes, Kind::Put(footprint), replaced);
     }
 
-    /// Adds a deletion to the log, and returns the item that it removes from the index.
-    fn log_deletion(&mut self, revision: u64, key: IndexKey) -> Option<IndexedItem> {
+    /// Adds a deletion to the log. `before` is the item that has left the index.
+    fn log_deletion(&mut self, revision: u64, key: IndexKey, before: Option<IndexedItem>) {
         let (number, bytes) = (self.change_log.next_number(), key.as_bytes());
-        let before = self.replace(bytes, None);
+        before.iter().for_each(|before| self.subtract_from_totals(bytes, before));
         let (kind, replaced) = (Kind::Deletion(Footprint::of(bytes, 0)), before.map(|before| before.replaced(bytes)));
         self.change_log.push(revision, change_bytes(bytes, 0), kind, replaced);
         match before.filter(|_| self.mvcc.is_some()) {
@@ -308,7 +326,6 @@ impl State {
             }
             None => self.deletions.skip(number),
         }
-        before
     }
 
     /// Evicts the history that the node need not keep, but no change from the number `keep_from` on.
@@ -340,18 +357,15 @@ impl State {
         self.owned_bytes += indexed.owned_bytes(key);
     }
 
-    fn replace(&mut self, key: &[u8], indexed: Option<IndexedItem>) -> Option<IndexedItem> {
-        let before = match indexed {
-            Some(indexed) => {
-                self.add_to_totals(key, &indexed);
-                self.items.insert(key, indexed)
-            }
-            None => self.items.remove(key),
-        }?;
-        self.items_hash = self.items_hash.wrapping_sub(before.hash);
-        self.items_bytes -= change_bytes(key, before.value_bytes()) as u64;
-        self.owned_bytes -= before.owned_bytes(key);
-        Some(before)
+    fn subtract_from_totals(&mut self, key: &[u8], indexed: &IndexedItem) {
+        self.items_hash = self.items_hash.wrapping_sub(indexed.hash);
+        self.items_bytes -= change_bytes(key, indexed.value_bytes()) as u64;
+        self.owned_bytes -= indexed.owned_bytes(key);
+    }
+
+    fn replace(&mut self, key: &[u8], indexed: IndexedItem) -> Option<IndexedItem> {
+        self.add_to_totals(key, &indexed);
+        self.items.insert(key, indexed).inspect(|before| self.subtract_from_totals(key, before))
     }
 
     /// Makes the next lookups of these keys faster.

@@ -54,13 +54,15 @@ pub(crate) struct Deletions {
     forgotten: u64,
     complete_from: u64,
     bytes: usize,
+    /// The run and the offset after the last insertion, where the next key of a range belongs. It may be outdated.
+    hint: (usize, usize),
 }
 
 impl Deletions {
     /// Creates an empty set that will get all deletions from the change `number` on.
     pub(in crate::state) fn starting_at(number: u64) -> Deletions {
         let (by_key, by_number) = (Vec::new(), VecDeque::new());
-        Deletions { by_key, by_number, forgotten: 0, complete_from: number, bytes: 0 }
+        Deletions { by_key, by_number, forgotten: 0, complete_from: number, bytes: 0, hint: (0, 0) }
     }
 
     /// Returns the change number from which no deletion is missing.
@@ -142,8 +144,19 @@ impl Deletions {
         (at, self.by_key.get(at).map_or(0, |run| run.positions.partition_point(is_before)))
     }
 
+    /// Returns whether [`Deletions::search`] would return the hint.
+    fn is_hint_right(&self, is_before: impl Fn(&Deletion) -> bool) -> bool {
+        let (at, offset) = self.hint;
+        let holds = |at: usize, offset: usize| Some(is_before(self.at(*self.by_key.get(at)?.positions.get(offset)?)));
+        offset > 0
+            && holds(at, offset - 1) == Some(true)
+            && holds(at, offset).or_else(|| holds(at + 1, 0)) != Some(true)
+    }
+
     fn insert(&mut self, deletion: &Deletion, position: u64) {
-        let (at, offset) = self.search(|other| other.key <= deletion.key);
+        let is_before = |other: &Deletion| other.key <= deletion.key;
+        let (at, offset) = if self.is_hint_right(is_before) { self.hint } else { self.search(is_before) };
+        self.hint = (at, offset + 1);
         let Some(run) = self.by_key.get_mut(at) else { return self.by_key.push(Run::new(vec![position])) };
         run.positions.insert(offset, position);
         run.newest = position;

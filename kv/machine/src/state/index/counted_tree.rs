@@ -95,13 +95,31 @@ impl CountedTree {
 
     /// Removes a key, and returns its value.
     pub(in crate::state) fn remove(&mut self, key: &[u8]) -> Option<PackedValue> {
-        let value = self.root.remove(key)?;
+        let value = self.edit_leaf(key, PackedList::remove)?;
         self.bytes -= key.len() + value.len();
+        Some(value)
+    }
+
+    /// Removes the key `first` and the following keys of its leaf, at most `count_max` in all. Returns their entries.
+    pub(in crate::state) fn remove_run(&mut self, first: &[u8], count_max: usize) -> Option<PackedList> {
+        let run = self.edit_leaf(first, |leaf, start| {
+            let end = start + count_max.min(leaf.len() - start);
+            let run = leaf.copy(start..end);
+            *leaf = (0..start).chain(end..leaf.len()).map(|at| leaf.get(at)).collect();
+            run
+        })?;
+        self.bytes -= run.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
+        Some(run)
+    }
+
+    /// If the key exists, lets `remove` take entries from its leaf, given the position of the key.
+    fn edit_leaf<R>(&mut self, key: &[u8], remove: impl FnOnce(&mut PackedList, usize) -> R) -> Option<R> {
+        let removed = self.root.edit_leaf(key, remove)?;
         if self.root.children.len() == 1 {
             let only = self.root.children.remove(0);
             self.root = only;
         }
-        Some(value)
+        Some(removed)
     }
 
     /// Returns the number of keys below `key`.
@@ -176,20 +194,21 @@ impl TreeNode {
         previous
     }
 
-    fn remove(&mut self, key: &[u8]) -> Option<PackedValue> {
-        let value = if self.is_leaf() {
+    fn edit_leaf<R>(&mut self, key: &[u8], remove: impl FnOnce(&mut PackedList, usize) -> R) -> Option<R> {
+        if self.is_leaf() {
             let at = self.list.search(key).ok()?;
-            self.list.remove(at)
-        } else {
-            let at = self.child_for(key);
-            let value = self.children[at].remove(key)?;
-            if self.children[at].width() < WIDTH_MIN && self.children.len() > 1 {
-                self.merge_children(at.saturating_sub(1));
-            }
-            value
-        };
-        self.len -= 1;
-        Some(value)
+            let removed = remove(&mut self.list, at);
+            self.len = self.list.len();
+            return Some(removed);
+        }
+        let at = self.child_for(key);
+        let others = self.len - self.children[at].len;
+        let removed = self.children[at].edit_leaf(key, remove)?;
+        self.len = others + self.children[at].len;
+        if self.children[at].width() < WIDTH_MIN && self.children.len() > 1 {
+            self.merge_children(at.saturating_sub(1));
+        }
+        Some(removed)
     }
 
     /// Merges the child `at` with the next child, and splits the result if it is too wide.
@@ -394,6 +413,28 @@ pub(in crate::state) mod tests {
                 }
             }
             check_iteration(&tree, &expected, &[], 0);
+        }
+
+        #[test]
+        fn a_run_is_the_next_keys_of_the_map(
+            mut expected in btree_map(any_key(), 0_u64..100, 0..200),
+            runs in vec((any_key(), 1_usize..12), 0..100),
+        ) {
+            let mut tree = CountedTree::default();
+            for (key, stamp) in &expected {
+                tree.insert(key, &value(*stamp), *stamp);
+            }
+            for (start, count_max) in runs {
+                let next: Vec<_> = expected.range(start..).take(count_max).map(|(key, _)| key.clone()).collect();
+                let Some(first) = next.first() else { continue };
+                let run = tree.remove_run(first, count_max).unwrap();
+                prop_assert!((1..=count_max).contains(&run.len()));
+                for ((key, found), wanted) in run.iter().zip(&next) {
+                    prop_assert_eq!((key, found), (&wanted[..], &value(expected.remove(wanted).unwrap())[..]));
+                }
+                prop_assert_eq!(tree.count_before(first), expected.range(..first.clone()).count());
+                check_iteration(&tree, &expected, &[], 0);
+            }
         }
     }
 

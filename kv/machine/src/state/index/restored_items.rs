@@ -91,27 +91,30 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn a_bulk_load_equals_applying_each_change(
-            changes in proptest::collection::vec((any_key(), proptest::option::weighted(0.7, any_item())), 0..200),
-        ) {
-            let (mut loaded, mut applied, mut restored) = (empty_state(), empty_state(), RestoredItems::default());
-            for (at, (key, indexed)) in changes.iter().enumerate() {
-                let number = at as u64 + 1;
-                let indexed = indexed.map(|indexed| IndexedItem { number, ..indexed });
-                restored.push(number, IndexKey::new(key), indexed);
-                let replaced = applied.replace(key, indexed).map(|before| before.replaced(key));
-                let deletion = indexed.is_none().then_some(Replaced { number, footprint: Footprint::of(key, 0) });
-                replaced.into_iter().chain(deletion).for_each(|change| applied.change_log.restore_obsolete(change));
-            }
-            restored.move_into(&mut loaded);
-            prop_assert_eq!(items(&loaded), items(&applied));
-            prop_assert!(loaded.owned_keys().eq(applied.owned_keys()));
-            let totals = |state: &State| (state.counts(), state.items_bytes, state.index_bytes());
-            prop_assert_eq!(totals(&loaded), totals(&applied));
-            let mut expected = obsolete(&mut applied);
-            expected.sort_by_key(|number| changes[*number as usize - 1].0.clone());
-            prop_assert_eq!(obsolete(&mut loaded), expected);
-        }
-    }
+           #[test]
+           fn a_bulk_load_equals_applying_each_change(
+               changes in proptest::collection::vec((any_key(), proptest::option::weighted(0.7, any_item())), 0..200),
+           ) {
+               let (mut loaded, mut applied, mut restored) = (empty_state(), empty_state(), RestoredItems::default());
+               for (at, (key, indexed)) in changes.iter().enumerate() {
+                   let number = at as u64 + 1;
+                   let indexed = indexed.map(|indexed| IndexedItem { number, ..indexed });
+                   restored.push(number, IndexKey::new(key), indexed);
+                   let replaced = match indexed {
+    Some(indexed) => applied.replace(key, indexed),
+    None => applied.items.remove(key).inspect(|before| applied.subtract_from_totals(key, before)),
+    }.map(|before| before.replaced(key));
+                   let deletion = indexed.is_none().then_some(Replaced { number, footprint: Footprint::of(key, 0) });
+                   replaced.into_iter().chain(deletion).for_each(|change| applied.change_log.restore_obsolete(change));
+               }
+               restored.move_into(&mut loaded);
+               prop_assert_eq!(items(&loaded), items(&applied));
+               prop_assert!(loaded.owned_keys().eq(applied.owned_keys()));
+               let totals = |state: &State| (state.counts(), state.items_bytes, state.index_bytes());
+               prop_assert_eq!(totals(&loaded), totals(&applied));
+               let mut expected = obsolete(&mut applied);
+               expected.sort_by_key(|number| changes[*number as usize - 1].0.clone());
+               prop_assert_eq!(obsolete(&mut loaded), expected);
+           }
+       }
 }
