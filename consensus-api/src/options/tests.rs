@@ -32,7 +32,7 @@ fn the_last_assignment_counts_and_other_options_have_their_defaults() {
 #[test]
 fn an_error_says_what_is_allowed() {
     for (words, expected) in [
-        ("slow=true", "fast (true or false, default true): Goes faster. | window (a number from 1 to 64, default 8)"),
+        ("slow=true", "use one of fast, window"),
         ("=1", "there is no engine option ''"),
         ("fast", "write fast=VALUE, with true or false"),
         ("fast=1", "fast is '1'; it must be true or false"),

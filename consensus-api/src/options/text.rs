@@ -82,10 +82,7 @@ fn list(declared: &[EngineOption]) -> String {
     if declared.is_empty() {
         return "this engine has no options".to_owned();
     }
-    let describe = |option: &EngineOption| {
-        format!("{} ({}, default {}): {}", option.name, option.kind, option.default_value(), option.help)
-    };
-    format!("use one of these. {}", declared.iter().map(describe).collect::<Vec<_>>().join(" | "))
+    format!("use one of {}", declared.iter().map(|option| option.name).collect::<Vec<_>>().join(", "))
 }
 
 impl EngineOptions {
