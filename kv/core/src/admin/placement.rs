@@ -19,9 +19,9 @@ pub(super) fn warning(status: &ReplicaStatus, settings: &Settings) -> Option<Str
     let follows_latency = options.iter().any(|it| it.name == REPLACE_SLOW_LEADER && settings.engine_options.is_on(it));
     let is_distant = status.diagnostics.round_trips.values().any(|round_trip| *round_trip > NEGLIGIBLE);
     let reason = match members.priority(rival).cmp(&members.priority(leader)) {
-        std::cmp::Ordering::Greater => format!("node {rival} has a higher priority, and will take over within seconds"),
+        std::cmp::Ordering::Greater => format!("node {rival} has a higher priority, and will take over"),
         std::cmp::Ordering::Equal if follows_latency && is_distant => {
-            "a voter under which puts are faster may take over within seconds".to_owned()
+            "a voter under which puts are faster may take over".to_owned()
         }
         _ => return None,
     };
