@@ -4,8 +4,9 @@
 //! Each flow gets the same number of bytes (Demers, Keshav and Shenker, "Analysis and Simulation of a Fair Queueing
 //! Algorithm", SIGCOMM 1989), so the rare or small writes of a quiet client pass a flood. Within a flow, the oldest write goes first.
 //!
-//! While callers give up, writes that have waited for a quarter of their patience go last. Otherwise a standing queue would
-//! serve only the callers that are about to leave (Maurer, "Fail at Scale", ACM Queue, 2015).
+//! While callers give up, a write that has waited for a quarter of their patience is late. It goes last within its flow, and
+//! after the writes of new flows. Otherwise a standing queue would serve only the callers that are about to leave (Maurer,
+//! "Fail at Scale", ACM Queue, 2015).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -34,14 +35,14 @@ pub(super) struct Waiting<T: Target> {
     pub(super) bytes: usize,
     pub(super) reply: oneshot::Sender<Replies<T::Reply>>,
     arrived_at: Instant,
-    /// The position in the order: whether the write has waited too long, and how many bytes each flow gets until its
-    /// first command is served.
-    rank: (bool, usize),
+    /// The position in the order: how many bytes each flow gets until the first command is served, and whether the write
+    /// is late.
+    rank: (usize, bool),
 }
 
 impl<T: Target> Waiting<T> {
     pub(super) fn new(write: Write<T>, bytes: usize, now: Instant, reply: oneshot::Sender<Replies<T::Reply>>) -> Self {
-        Waiting { write, bytes, reply, arrived_at: now, rank: (false, 0) }
+        Waiting { write, bytes, reply, arrived_at: now, rank: (0, false) }
     }
 
     pub(super) fn refuse(self, target: &T, queue: Queue, now: Instant) {
@@ -150,7 +151,8 @@ impl<T: Target> Backlog<T> {
                 let served = before.get(&waiting.write.flow).map_or(self.fair_bytes, |it| least.max(*it));
                 *self.served_bytes.entry(waiting.write.flow).or_insert(served)
             });
-            waiting.rank = (is_late(waiting), *end + waiting.write.commands.first().map_or(0, T::size_bytes));
+            let start = if is_late(waiting) { self.fair_bytes.max(*end) } else { *end };
+            waiting.rank = (start + waiting.write.commands.first().map_or(0, T::size_bytes), is_late(waiting));
             *end += waiting.bytes;
         }
         writes.sort_by_key(|waiting| waiting.rank);
