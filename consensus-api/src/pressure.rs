@@ -40,13 +40,15 @@ pub struct Pressure {
     pub disk: Duration,
     /// The wait in [`Queue::Link`].
     pub link: Duration,
+    /// The part of `link` that is spent after the sender's transport, where no lane has priority.
+    pub routers: Duration,
     /// The wait in [`Queue::StateMachine`].
     pub state_machine: Duration,
 }
 
 impl Pressure {
     /// Creates the pressure with these waits.
-    pub fn new(disk: Duration, link: Duration, state_machine: Duration) -> Pressure {
-        Pressure { disk, link, state_machine }
+    pub fn new(disk: Duration, link: Duration, routers: Duration, state_machine: Duration) -> Pressure {
+        Pressure { disk, link, routers, state_machine }
     }
 }

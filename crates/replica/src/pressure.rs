@@ -8,7 +8,8 @@
 //! | state machine | the time from the commit of an entry until it is applied | this node |
 //!
 //! A write needs this node's disk and state machine, and the links and disks of a write quorum. If the node forwards it,
-//! that is the leader's quorum, and the write also needs both links with the leader. So a slow follower limits only its own clients. Nodes report their waits to each other only while a wait is noticeable.
+//! that is the leader's quorum, and the write also needs both links with the leader. So a slow follower limits only its own
+//! clients. Nodes report their waits to each other only while a wait is noticeable.
 
 mod disk;
 mod links;
@@ -55,6 +56,8 @@ impl LastWait {
 pub(crate) struct Waits {
     disk: Duration,
     link: Duration,
+    /// The part of `link` that is spent in routers.
+    routers: Duration,
 }
 
 impl Waits {
@@ -63,7 +66,11 @@ impl Waits {
     }
 
     fn or_longer(self, other: Waits) -> Waits {
-        Waits { disk: self.disk.max(other.disk), link: self.link.max(other.link) }
+        Waits {
+            disk: self.disk.max(other.disk),
+            link: self.link.max(other.link),
+            routers: self.routers.max(other.routers),
+        }
     }
 }
 
@@ -130,7 +137,7 @@ impl Gauges {
     pub(crate) fn read(&self, now: MonoTime) -> Pressure {
         let Readings { waits, unapplied, applied } = &*self.0.lock();
         let oldest = unapplied.front().map_or(Duration::ZERO, |(_, at)| now.since(*at));
-        Pressure::new(waits.disk, waits.link, oldest.max(applied.at(now)))
+        Pressure::new(waits.disk, waits.link, waits.routers, oldest.max(applied.at(now)))
     }
 }
 
@@ -211,17 +218,17 @@ impl PressureMonitor {
         self.peers.retain(|node, peer| status.membership.contains(*node) && now.since(peer.heard_at) < PEER_LIFETIME);
         self.links.expire(&status.membership, now);
         let (disk, quorum) = (self.unsynced.wait(now), self.quorum_waits(status, now));
-        let mut waits = quorum.or_longer(Waits { disk, link: Duration::ZERO });
+        let mut waits = quorum.or_longer(Waits { disk, ..Waits::default() });
         let forwards_to = |leader: &NodeId| self.peers.get(leader).is_some_and(|peer| peer.gets_requests);
         if let Some(leader) = status.leader.filter(forwards_to) {
             let report = self.report_of(leader, now).unwrap_or_default();
-            let link = report.direct.link.max(self.links.wait_from(leader, now));
-            waits = waits.or_longer(report.quorum).or_longer(Waits { disk, link });
+            let links = Waits { disk, ..report.direct }.or_longer(self.links.waits_from(leader, now));
+            waits = waits.or_longer(report.quorum).or_longer(links);
         }
         gauges.0.lock().waits = waits;
         self.has_pressure = waits.longest() >= NOTICEABLE;
         for (node, peer) in &mut self.peers {
-            let direct = Waits { disk, link: self.links.wait_from(*node, now) };
+            let direct = Waits { disk, ..self.links.waits_from(*node, now) };
             let is_noticeable = direct.or_longer(quorum).longest() >= NOTICEABLE;
             if std::mem::replace(&mut peer.is_warned, is_noticeable) || is_noticeable {
                 PressureMessage::Report(Report { direct, quorum }).send(transport, *node, Lane::Control);
@@ -238,7 +245,7 @@ impl PressureMonitor {
 
     /// Returns the waits at the slowest member of the fastest write quorum, or none if this node hears no quorum.
     fn quorum_waits(&self, status: &EngineStatus, now: MonoTime) -> Waits {
-        let own = Waits { disk: self.unsynced.wait(now), link: Duration::ZERO };
+        let own = Waits { disk: self.unsynced.wait(now), ..Waits::default() };
         let waits_at = |node| if node == self.node { Some(own) } else { Some(self.report_of(node, now)?.direct) };
         let speed_of = |node| waits_at(node).map(|waits| std::cmp::Reverse((waits.longest(), waits)));
         let slowest = status.membership.quorums().for_writes(self.write_quorum).highest(speed_of);

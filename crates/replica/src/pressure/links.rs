@@ -17,7 +17,7 @@ use std::time::Duration;
 use consensus_api::{Lane, Membership, MonoTime, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::{LastWait, SAMPLE_INTERVAL, WAIT_TARGET};
+use super::{LastWait, SAMPLE_INTERVAL, WAIT_TARGET, Waits};
 
 /// A lane gets a marker only after this many bytes, so a light load needs few markers. It is half of the smallest window.
 const MARKED_BYTES_MIN: usize = 8 << 10;
@@ -83,6 +83,8 @@ struct Incoming {
     /// The markers that were announced and have not arrived, with the times at which they were due.
     awaited: VecDeque<(u64, MonoTime)>,
     last_wait: LastWait,
+    /// How late the last announcement was.
+    routers: Duration,
 }
 
 /// The lanes with entries, to and from each peer.
@@ -115,6 +117,7 @@ impl Links {
     pub(super) fn on_announced(&mut self, from: NodeId, marker: Marker, now: MonoTime) {
         let incoming = self.lane_of(from, marker);
         let due_at = Path::due_at(&mut incoming.path, marker.sent_at_micros, now);
+        incoming.routers = now.since(due_at);
         if marker.sent_at_micros > incoming.last_arrived && incoming.awaited.len() < AWAITED_MAX {
             incoming.awaited.push_back((marker.sent_at_micros, due_at));
         } else if marker.sent_at_micros == incoming.last_arrived {
@@ -152,14 +155,15 @@ impl Links {
         });
     }
 
-    /// Returns the longest wait on a lane from this peer.
-    pub(super) fn wait_from(&self, peer: NodeId, now: MonoTime) -> Duration {
+    /// Returns the longest waits on a lane from this peer.
+    pub(super) fn waits_from(&self, peer: NodeId, now: MonoTime) -> Waits {
         let lanes = self.incoming.range((peer, Lane::Control)..=(peer, Lane::Bulk));
         let waits = lanes.map(|(_, incoming)| {
             let oldest = incoming.awaited.front().map_or(Duration::ZERO, |(_, at)| now.since(*at));
-            oldest.max(incoming.last_wait.at(now))
+            let link = oldest.max(incoming.last_wait.at(now));
+            Waits { link, routers: incoming.routers.min(link), ..Waits::default() }
         });
-        waits.max().unwrap_or_default()
+        waits.fold(Waits::default(), Waits::or_longer)
     }
 }
 
@@ -181,9 +185,9 @@ mod tests {
     fn a_wait_grows_until_its_marker_arrives_and_then_ends() {
         let mut links = Links::new(1);
         links.on_announced(PEER, marker(7, 1), at(1000));
-        assert_eq!(links.wait_from(PEER, at(1100)).as_millis(), 100);
+        assert_eq!(links.waits_from(PEER, at(1100)), Waits { link: Duration::from_millis(100), ..Waits::default() });
         links.on_arrived(PEER, marker(7, 1), at(1200));
-        assert_eq!([1300, 1500].map(|ms| links.wait_from(PEER, at(ms)).as_millis()), [200, 0]);
+        assert_eq!([1300, 1500].map(|ms| links.waits_from(PEER, at(ms)).link.as_millis()), [200, 0]);
     }
 
     #[test]
@@ -192,10 +196,10 @@ mod tests {
         links.on_announced(PEER, marker(7, 1), at(0));
         links.on_arrived(PEER, marker(7, 501), at(500));
         links.on_announced(PEER, marker(7, 501), at(505));
-        assert!(!links.awaits_marker() && links.wait_from(PEER, at(520)).is_zero());
+        assert!(!links.awaits_marker() && links.waits_from(PEER, at(520)).link.is_zero());
         links.on_announced(PEER, marker(7, 601), at(600));
         links.on_announced(PEER, marker(8, 1), at(900));
-        assert_eq!(links.wait_from(PEER, at(910)).as_millis(), 10);
+        assert_eq!(links.waits_from(PEER, at(910)).link.as_millis(), 10);
     }
 
     /// Sends a marker every 100 ms that takes as long as its announcement. Returns the wait after each second.
@@ -205,7 +209,7 @@ mod tests {
             let (marker, now) = (marker(7, 100 * step), at(100 * step + delay_ms(step)));
             links.on_announced(PEER, marker, now);
             links.on_arrived(PEER, marker, now);
-            (links.wait_from(PEER, now).as_millis() + 5) / 10 * 10
+            (links.waits_from(PEER, now).routers.as_millis() + 5) / 10 * 10
         };
         Vec::from_iter((1..=80).map(wait_after)).into_iter().skip(9).step_by(10).collect()
     }

@@ -19,6 +19,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 struct Model {
     /// The queue in which commands wait. [`Queue::Commit`] stands for a queue that nobody measures.
     queue: Queue,
+    /// Whether a link's queue is in the sender's transport, and not in a router.
+    is_in_sender: bool,
     /// The time for a command in the state machine, or for a kilobyte in any other queue.
     unit_time: Duration,
     /// The round trip at the start, and its growth in each second.
@@ -32,7 +34,14 @@ impl Model {
     /// Returns a cluster with a capacity of 100 commands of a kilobyte per second.
     fn limited_by(queue: Queue) -> Model {
         let (outage, options) = Default::default();
-        Model { queue, unit_time: 10 * MILLISECOND, round_trip: (MILLISECOND, Duration::ZERO), outage, options }
+        Model {
+            queue,
+            is_in_sender: false,
+            unit_time: 10 * MILLISECOND,
+            round_trip: (MILLISECOND, Duration::ZERO),
+            outage,
+            options,
+        }
     }
 
     fn unlimited(round_trip: Duration) -> Model {
@@ -88,7 +97,8 @@ impl Target for Cluster {
     fn current_pressure(&self) -> Pressure {
         let wait_in =
             |queue| if queue == self.model.queue { *self.free_at.lock() - Instant::now() } else { Duration::ZERO };
-        Pressure::new(wait_in(Queue::Disk), wait_in(Queue::Link), wait_in(Queue::StateMachine))
+        let routers = if self.model.is_in_sender { Duration::ZERO } else { wait_in(Queue::Link) };
+        Pressure::new(wait_in(Queue::Disk), wait_in(Queue::Link), routers, wait_in(Queue::StateMachine))
     }
 
     async fn execute(
@@ -232,6 +242,16 @@ fn an_overloaded_cluster_stays_busy_and_has_a_short_queue_even_if_callers_leave_
 }
 
 #[test]
+fn a_queue_in_the_sender_may_be_longer_than_a_queue_in_a_router() {
+    let [in_router, in_sender] = [false, true].map(|is_in_sender| {
+        let history = run(&Model { is_in_sender, ..Model::limited_by(Queue::Link) }, &[Client::at(300)]).0.remove(0);
+        let served = applied(&history, 10 * SECOND, 20 * SECOND);
+        served.iter().map(|(_, in_flight)| *in_flight).sum::<Duration>() / served.len() as u32
+    });
+    assert!((in_router * 3 / 2..in_router * 5 / 2).contains(&in_sender), "{in_router:?} and {in_sender:?}");
+}
+
+#[test]
 fn a_long_round_trip_is_no_overload_even_if_it_grows_or_exceeds_half_the_timeout() {
     for round_trip in [(1200, 0), (1, 200), (3000, 0)] {
         let round_trip = (round_trip.0 * MILLISECOND, round_trip.1 * MILLISECOND);
@@ -272,6 +292,14 @@ fn a_quiet_client_passes_a_flood_of_one_flow_or_of_many() {
         let served = applied(&run(&Model::limited_by(queue), &[flood, quiet]).0[1], Duration::ZERO, Duration::MAX);
         assert_eq!(served.len(), 100, "{queue:?}, {has_many_flows}");
     }
+}
+
+/// The large write closes the window for 1.5 s, as a change of the leader may.
+#[test]
+fn a_quiet_client_passes_a_flood_after_a_stall() {
+    let stall = Client { class: Class::Urgent, ..Client::burst(10 * SECOND, 1, 150_000) };
+    let clients = [Client::at(150), Client { bytes: 10, ..Client::at(5) }, stall];
+    assert_eq!(applied(&run(&Model::limited_by(Queue::Link), &clients).0[1], Duration::ZERO, Duration::MAX).len(), 100);
 }
 
 #[test]
@@ -332,7 +360,8 @@ fn draw(random: &mut SeededRandom, load: f64) -> (Model, Vec<Client>, u32) {
         has_many_flows: random.below(3) == 0,
         ..Client::at((load * f64::from(capacity_per_s) / flows as f64) as u32)
     };
-    (Model { unit_time, round_trip, ..Model::limited_by(queue) }, (0..flows).map(client).collect(), capacity_per_s)
+    let (clients, is_in_sender) = ((0..flows).map(client).collect(), random.below(2) == 0);
+    (Model { unit_time, round_trip, is_in_sender, ..Model::limited_by(queue) }, clients, capacity_per_s)
 }
 
 #[test]

@@ -9,6 +9,8 @@
 //! | above the target | loses the share of the round that was needless waiting, at most half, once per round of commits |
 //! | within the target for [`PRESSURE_MEMORY`] | is at least its initial size |
 //!
+//! A wait in the sender's transport [counts half](SENDER_TOLERANCE).
+//!
 //! Neither the length of the path nor a caller's timeout enters these rules. Timeouts are only the backstop for a queue that
 //! no node measures, such as the queue of a transport that ignores the priorities of the lanes.
 
@@ -22,6 +24,10 @@ use crate::pressure::WAIT_TARGET;
 
 /// A full queue is drained to this wait, so that it is not full all the time.
 const DRAINED_WAIT: Duration = Duration::from_millis(100);
+/// The sender's transport may hold this many times the target, because heartbeats overtake its queue. If acknowledgements
+/// share a link with entries, as in Mencius, the entries travel in bursts, and need that room to fill the link (Zhang, Shenker
+/// and Clark, "Observations on the Dynamics of a Congestion Control Algorithm", SIGCOMM 1991).
+const SENDER_TOLERANCE: u32 = 2;
 /// How long the window remembers pressure. A queue that is held at its target exceeds it more often than this.
 pub(super) const PRESSURE_MEMORY: Duration = Duration::from_secs(1);
 /// A timeout closes the window only if no entry has been applied for this long, which exceeds any healthy round trip.
@@ -266,12 +272,14 @@ impl Window {
     }
 
     /// Returns the waits that steer the bytes and the commands.
-    fn observe(&mut self, Pressure { disk, link, state_machine, .. }: Pressure, now: Instant) -> (Duration, Duration) {
+    fn observe(&mut self, pressure: Pressure, now: Instant) -> (Duration, Duration) {
+        let Pressure { disk, link, routers, state_machine, .. } = pressure;
         let wait = disk.max(link).max(state_machine);
         while let Some(oldest) = self.abandoned.first_entry().filter(|oldest| now - *oldest.key() >= wait) {
             let load = oldest.remove();
             self.release(load);
         }
+        let link = routers.max(link / SENDER_TOLERANCE);
         let of_bytes = if self.has_timed_out && disk.max(link) <= WAIT_TARGET {
             (UNSERVED_MAX, Queue::Commit)
         } else if disk > link {
