@@ -7,7 +7,7 @@
 //! | --- | --- |
 //! | within the target | allows the load that an applied entry has met, times the ratio of the target to the wait |
 //! | above the target | loses the share of the round that was needless waiting, at most half, once per round of commits |
-//! | within the target for [`PRESSURE_MEMORY`] | is at least its initial size |
+//! | within half of the target for [`PRESSURE_MEMORY`] | is at least its initial size |
 //!
 //! A wait in the sender's transport [counts half](SENDER_TOLERANCE).
 //!
@@ -28,7 +28,7 @@ const DRAINED_WAIT: Duration = Duration::from_millis(100);
 /// share a link with entries, as in Mencius, the entries travel in bursts, and need that room to fill the link (Zhang, Shenker
 /// and Clark, "Observations on the Dynamics of a Congestion Control Algorithm", SIGCOMM 1991).
 const SENDER_TOLERANCE: u32 = 2;
-/// How long the window remembers pressure. A queue that is held at its target exceeds it more often than this.
+/// How long the window remembers pressure. A queue that limits the window is half full more often than this.
 pub(super) const PRESSURE_MEMORY: Duration = Duration::from_secs(1);
 /// A timeout closes the window only if no entry has been applied for this long, which exceeds any healthy round trip.
 const UNSERVED_MAX: Duration = Duration::from_secs(2);
@@ -109,7 +109,7 @@ struct Limit {
     previous_peak: usize,
     /// The first round after the limit has last shrunk. The load of earlier rounds was too high.
     shrunk_before: u64,
-    /// The queue that was last full, and when, until that is forgotten.
+    /// The queue that was last full, and when it was last half full, until that is forgotten.
     full: Option<(Queue, Instant)>,
 }
 
@@ -124,6 +124,9 @@ impl Limit {
                 // The size may be from better times. The load that has filled the queue is certainly enough.
                 self.size = self.size.min(self.peak.max(self.previous_peak) as f64).max(self.scale.min);
             }
+        } else if wait.mul_f64(GROWTH_MAX) > WAIT_TARGET {
+            // The limit may be the reason for the short wait, and the initial size would then release the whole backlog.
+            self.full = self.full.map(|(queue, _)| (queue, now));
         } else if self.full.take_if(|(_, at)| now - *at >= PRESSURE_MEMORY).is_some() {
             self.size = self.size.max(self.scale.initial);
         }
