@@ -8,12 +8,12 @@
 //!
 //! The proposer guarantees:
 //!
-//! 1. **A cluster with room refuses nothing.** While no queue is long, the [window](window) is at least its initial size,
+//! 1. **A cluster with room refuses nothing.** While no queue is long, the window is at least its initial size,
 //!    and doubles with each round of commits. Within the window, a write waits only [to share an entry](crate::throttle).
 //! 2. **An overloaded cluster stays busy, and its queues stay short.** Otherwise the backlog would grow until every write
 //!    times out although all take effect, and retries would keep it that way (Bronson et al., "Metastable Failures in
 //!    Distributed Systems", HotOS 2021).
-//! 3. **Flows [take turns](backlog)**, so a flood does not starve a quiet client.
+//! 3. **Flows take turns**, so a flood does not starve a quiet client.
 //! 4. **A refused write was not applied**, and its refusal names the queue that is full.
 
 mod backlog;
