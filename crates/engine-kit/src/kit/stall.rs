@@ -1,5 +1,8 @@
 //! Decides when the coordinator calls [`Rules::recover`].
 //!
+//! The timer runs until the slots that were awaited at its start are committed. If any progress restarted it, a slow owner
+//! of slots could delay each write for longer than the write before.
+//!
 //! A recovery usually preempts the proposals in flight. So it must not answer slow disks or links, which would then carry the
 //! same values again. The timer therefore runs at a fraction of its speed while no majority has delivered its messages.
 
@@ -11,14 +14,14 @@ use super::Kit;
 use crate::context::Rules;
 
 const BUSY_SLOWDOWN: u32 = 16;
-/// The wait doubles with each recovery that commits nothing, up to this many times.
+/// The wait doubles with each recovery that leaves an awaited slot open, up to this many times.
 const DOUBLINGS_MAX: u32 = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct StallTimer {
     /// Whether the rules have refused the last value.
     pub(super) was_refused: bool,
-    commit: LogIndex,
+    until: LogIndex,
     waited: Duration,
     doublings: u32,
 }
@@ -30,8 +33,8 @@ impl<R: Rules> Kit<R> {
         // An uncommitted no-op stops the ticks, unless the rules fill slots in advance.
         let has_open_noop = !R::INFO.has_implicit_noops && self.cx.slots.last() > commit;
         let is_waiting = self.cx.awaited() > commit || has_open_noop || self.stall.was_refused;
-        if !(is_waiting && self.cx.is_coordinator() && self.runs_rules()) || self.stall.commit != commit {
-            self.stall = StallTimer { commit, ..StallTimer::default() };
+        if !(is_waiting && self.cx.is_coordinator() && self.runs_rules()) || commit >= self.stall.until {
+            self.stall = StallTimer { until: self.cx.awaited().max(commit.next()), ..StallTimer::default() };
             return;
         }
         let is_idle = |node| {
