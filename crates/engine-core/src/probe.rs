@@ -23,10 +23,21 @@ pub enum Probe {
     Confirm(LogIndex),
     /// Responds to [`Probe::Confirm`].
     Confirmed(LogIndex),
-    /// The leader transfers its leadership to the receiver on trial. Its own commits have taken this long.
-    Trial(Duration),
-    /// The sender's commits were slower than its predecessor's, so it returns the leadership.
+    /// The leader transfers its leadership to the receiver on trial.
+    Trial(Baseline),
+    /// The sender has missed its baseline, so it returns the leadership.
     TrialFailed,
+}
+
+/// What a leader on trial is compared with.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Baseline {
+    /// The new leader's commit time if no queue delays it.
+    pub expected: Duration,
+    /// The commit time at which puts take as long as under the predecessor.
+    pub break_even: Duration,
+    /// The bytes that the predecessor has written during its last checks.
+    pub bytes: usize,
 }
 
 /// A node's round trip to each peer that responds to it.

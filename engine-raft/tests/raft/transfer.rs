@@ -1,7 +1,5 @@
 //! Leadership transfer. `shared_rules.rs` has the rules that Multi-Paxos shares.
 
-use std::time::Duration;
-
 use engine_core::EngineMessage;
 use engine_core::probe::Probe;
 use engine_raft::RaftProtocol;
@@ -140,7 +138,7 @@ fn a_leader_that_has_failed_its_trial_resumes_if_its_predecessor_is_down() {
     cluster.elect(1);
     cluster.run(200);
     cluster.set_sync_ms(&[2, 3, 4, 5], 60);
-    cluster.node(1).receive_any(2, EngineMessage::Probe(Probe::Trial(Duration::ZERO)));
+    cluster.node(1).receive_any(2, EngineMessage::Probe(Probe::Trial(Default::default())));
     let mut is_transferring = |_: &u32| {
         cluster.propose(1);
         cluster.run(4);

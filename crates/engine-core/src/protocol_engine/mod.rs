@@ -365,6 +365,9 @@ impl<P: Protocol> ProtocolEngine<P> {
         if !output.read_states.is_empty() {
             self.on_read_states(std::mem::take(&mut output.read_states));
         }
+        if let Some(commits) = &mut self.trials.commits {
+            commits.on_output(output.write.as_ref(), output.commit_index, self.now);
+        }
         if let Some(write) = &output.write {
             if write.hard_state.is_some() {
                 self.apply_queue.ballot_written(write.id, self.protocol.leadership().ballot);
@@ -453,7 +456,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         if is_new_era || before.leader == Some(self.config.node) {
             self.transfers = Transfers::default();
             self.placement.forget_candidates();
-            self.trials.forget_samples();
+            self.trials.commits = None;
             (self.commit_wait, self.apply_wait) = (None, None);
             self.abandon_reads(is_new_era);
         }

@@ -81,25 +81,47 @@ async fn a_transfer_says_why_it_may_not_last(engine: &str) {
     assert!(transfer(second).await.starts_with(&format!("node {third} has a higher priority")));
 }
 
-/// The node with most requests cannot send the large values of another node fast enough.
-async fn a_move_to_a_thin_uplink_is_undone_and_not_repeated(engine: &str) {
+/// Offers large values at the leader, and many small values at a node with a thinner uplink. That node must lead once, and
+/// briefly. Meanwhile its router's queue is full, and delays all its messages. Returns the number of failed puts.
+async fn try_thin_uplink(engine: &str, [thin_rate, other_rate]: [u64; 2], queue_us: u64, large_per_s: u32) -> usize {
     let (cluster, [leader, thin, _]) = start(engine).await;
-    cluster.set_paths(|from, _, lan| Path {
-        delay_us: 20_000,
-        bytes_per_second: (from == thin).then_some(100_000),
-        ..lan
-    });
-    let before = leaderships(&cluster);
+    let (interval, mut leaders) = (SECOND / 20, Vec::new());
+    let shape_links = async {
+        loop {
+            leaders.extend(cluster.leader());
+            let queue_us = if cluster.leader() == Some(thin) { queue_us } else { 0 };
+            cluster.set_paths(|from, _, lan| Path {
+                delay_us: 20_000 + if from == thin { queue_us } else { 0 },
+                bytes_per_second: Some(if from == thin { thin_rate } else { other_rate }),
+                ..lan
+            });
+            sleep(interval).await;
+        }
+    };
     let offer = async |node, per_s: u32, bytes| {
         let client = http(&cluster, &[node]);
-        let put = async |number| {
+        let fails = async |number| {
             sleep(SECOND * number / per_s).await;
-            client.put(b"k", vec![0; bytes].into(), WriteOptions::default()).await.unwrap();
+            usize::from(client.put(b"k", vec![0; bytes].into(), WriteOptions::default()).await.is_err())
         };
-        futures_util::future::join_all((0..45 * per_s).map(&put)).await;
+        futures_util::future::join_all((0..45 * per_s).map(&fails)).await.into_iter().sum::<usize>()
     };
-    tokio::join!(biased; offer(leader, 5, 40_000), offer(thin, 20, 1));
-    assert_eq!((cluster.leader(), leaderships(&cluster)), (Some(leader), before + 2));
+    let load = futures_util::future::join(offer(leader, large_per_s, 40_000), offer(thin, 20, 1));
+    let (large, small) = tokio::select! { biased; _ = shape_links => unreachable!(), failed = load => failed };
+    let terms = Vec::from_iter(leaders.chunk_by(NodeId::eq).map(|term| (term[0], interval * term.len() as u32)));
+    let of_thin = Vec::from_iter(terms.iter().filter(|(node, _)| *node == thin));
+    assert!(matches!(of_thin[..], [(_, time)] if *time < 4 * SECOND), "{terms:?} with a queue of {queue_us} µs");
+    large + small
+}
+
+async fn a_move_to_a_thin_uplink_is_undone_and_not_repeated(engine: &str) {
+    for queue_us in [0, 200_000] {
+        assert_eq!(try_thin_uplink(engine, [100_000, 100_000_000], queue_us, 5).await, 0);
+    }
+}
+
+async fn a_move_from_a_full_uplink_to_a_thinner_uplink_is_undone(engine: &str) {
+    try_thin_uplink(engine, [150_000, 400_000], 0, 12).await;
 }
 
 async fn an_option_keeps_a_slow_leader(engine: &str) {
@@ -167,6 +189,7 @@ async fn each_node_of_a_ring_serves_or_refuses_at_once(engine: &str) {
 
 with_each_engine!(
     a_move_to_a_thin_uplink_is_undone_and_not_repeated,
+    a_move_from_a_full_uplink_to_a_thinner_uplink_is_undone,
     a_transfer_says_why_it_may_not_last,
     the_successor_of_a_leader_has_the_highest_priority,
     a_slow_leader_is_replaced_although_it_has_all_clients,

@@ -8,7 +8,7 @@
 //! | has a hung disk, commits nothing, and misses a voter | step down | [`stalled_disk`] |
 //! | commits nothing, while a voter reaches a working quorum | step down | [`blocked_leader`] |
 //! | has a state machine that hangs, while a voter has applied more | transfer to that voter | [`stalled_applier`] |
-//! | commits more slowly than the leader that has chosen it as faster | transfer back | [`trial`] |
+//! | serves puts worse than the leader that has chosen it as faster | transfer back | [`trial`] |
 //! | knows a healthy voter with a much faster disk, a higher priority or faster puts | transfer to that voter | [`placement`] |
 //!
 //! The facts come from one table of the peers' [`health`], and one function chooses each successor by its [`rank`].

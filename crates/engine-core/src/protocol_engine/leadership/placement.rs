@@ -58,6 +58,11 @@ enum Reason {
 /// A voter that should lead, and until when the transfer to it may continue.
 pub(super) type BetterLeader = (NodeId, MonoTime);
 
+/// Returns whether the change from one latency to the other repays a transfer.
+pub(super) fn is_clear_gain(from: Duration, to: Duration) -> bool {
+    from.saturating_sub(to) >= (from / 100 * GAIN_PERCENT_MIN).max(NEGLIGIBLE)
+}
+
 /// A node's candidates while it leads, and the recent moves that it knows of.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Placement {
@@ -170,12 +175,13 @@ impl<P: Protocol> ProtocolEngine<P> {
         if checks < WAIT_CHECKS || reason == Reason::SlowDisk && !has_written {
             return None;
         }
-        let commit_time = self.score_of(me, members).map_or(Duration::ZERO, |own| own.commit);
+        let own = self.score_of(me, members);
+        let commit_time = own.map_or(Duration::ZERO, |own| own.commit);
         let until = self.now + peer.round_trip().max(commit_time).saturating_mul(TRANSFER_ROUND_TRIPS);
         self.placement.series[reason as usize].record_transfer(self.now, timeout);
         self.placement.candidates.clear();
-        if reason == Reason::Latency {
-            self.begin_trial(best, commit_time);
+        if let (Reason::Latency, Some(own), Some(other)) = (reason, own, self.score_of(best, members)) {
+            self.begin_trial(best, own, other);
         }
         Some((best, until))
     }
@@ -205,9 +211,10 @@ impl<P: Protocol> ProtocolEngine<P> {
         self.config.options.is_on(&REPLACE_SLOW_LEADER)
             && members.priority(node) == members.priority(me)
             && !self.trials.has_failed(node, self.now)
-            && self.score_of(node, members).zip(self.score_of(me, members)).is_some_and(|(other, own)| {
-                own.put.saturating_sub(other.put) >= (own.put / 100 * GAIN_PERCENT_MIN).max(NEGLIGIBLE)
-            })
+            && self
+                .score_of(me, members)
+                .zip(self.score_of(node, members))
+                .is_some_and(|(own, other)| is_clear_gain(own.put, other.put))
     }
 
     fn is_much_slower_than(&self, node: NodeId, members: &Membership) -> bool {

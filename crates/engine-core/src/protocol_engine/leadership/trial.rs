@@ -1,80 +1,113 @@
 //! Undoes a move to a [faster leader](super::placement) that has turned out to be slower.
 //!
 //! A score knows round trips, but no bandwidth. A voter with a thin uplink therefore looks good until it has to send all
-//! entries. So its predecessor tells it how long commits have taken, and it returns the leadership if its own commits take
-//! clearly longer than both that time and its score. The predecessor then does not choose it again for a long time.
+//! entries. So its predecessor sends it a [`Baseline`], and it returns the leadership if its latency or its goodput is clearly
+//! worse. The predecessor then does not choose it again for a long time.
+//!
+//! The baseline is fixed before the move. A full uplink also lengthens the round trips, so a later score would excuse it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use consensus_api::{EngineStatus, LogIndex, MonoTime, NodeId, Protocol};
+use consensus_api::{EngineStatus, LogIndex, MonoTime, NodeId, Protocol, Write};
 
-use super::placement::{BetterLeader, PAUSE_TIMEOUTS_MAX};
+use super::placement::{BetterLeader, PAUSE_TIMEOUTS_MAX, is_clear_gain};
 use super::rank::CLEARLY_SLOWER;
+use super::score::Score;
 use crate::ProtocolEngine;
-use crate::probe::Probe;
+use crate::probe::{Baseline, Probe};
 
 /// The length of a trial, in election timeouts. It includes both transfers.
 const TRIAL_TIMEOUTS: u32 = 20;
-/// The commit time is the median of this many checks, so that one stall fails no trial.
+/// A trial is judged by this many checks, so that one stall does not fail it.
 const SAMPLES: usize = 7;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Trials {
-    /// This node's predecessor, its commit time, and the end of the trial.
-    own: Option<(NodeId, Duration, MonoTime)>,
+    /// This node's predecessor, its baseline, and the end of the trial.
+    own: Option<(NodeId, Baseline, MonoTime)>,
     /// The voters that have failed a trial, and until when they are no candidates.
     failed: BTreeMap<NodeId, MonoTime>,
-    /// The end of the log at each check, until that entry is committed. A leader that commits nothing soon steps down.
-    uncommitted: VecDeque<(LogIndex, MonoTime)>,
-    /// How long the oldest of those entries had waited at the last checks, newest first.
-    waits: [Duration; SAMPLES],
+    /// This leader's commits, while a trial runs or may begin.
+    pub(crate) commits: Option<Commits>,
+}
+
+/// Measures a leader's commits, by timing one write at a time.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Commits {
+    /// The last index of the write that is being timed, and when it began.
+    timed: Option<(LogIndex, MonoTime)>,
+    current: Sample,
+    samples: VecDeque<Sample>,
+}
+
+/// The last commit time between two checks, and the bytes that were written.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+struct Sample {
+    commit_time: Duration,
+    bytes: usize,
+}
+
+impl Commits {
+    pub(crate) fn on_output(&mut self, write: Option<&Write>, commit_index: LogIndex, now: MonoTime) {
+        if let Some((_, since)) = self.timed.take_if(|(last, _)| *last <= commit_index) {
+            self.current.commit_time = now.since(since);
+        }
+        let Some(write) = write else { return };
+        self.current.bytes += write.entries.size_bytes();
+        self.timed = self.timed.or(write.entries.last_index().filter(|last| *last > commit_index).map(|it| (it, now)));
+    }
+
+    fn sample(&mut self, now: MonoTime) {
+        let Sample { commit_time, bytes } = std::mem::take(&mut self.current);
+        let waited = self.timed.map_or(Duration::ZERO, |(_, since)| now.since(since));
+        self.samples.push_front(Sample { commit_time: commit_time.max(waited), bytes });
+        self.samples.truncate(SAMPLES);
+    }
+
+    /// Returns the median commit time. A missing sample counts as zero.
+    fn commit_time(&self) -> Duration {
+        let mut times = Vec::from_iter(self.samples.iter().map(|sample| sample.commit_time));
+        times.sort_unstable();
+        times.into_iter().nth_back(SAMPLES / 2).unwrap_or_default()
+    }
+
+    fn bytes(&self) -> Option<usize> {
+        (self.samples.len() == SAMPLES).then(|| self.samples.iter().map(|sample| sample.bytes).sum())
+    }
+
+    /// Two leaders with full uplinks have the same latency, because the proposers keep their queues equally short. So a leader
+    /// whose commits wait is also worse if it writes less than half as much.
+    fn are_worse_than(&self, baseline: &Baseline) -> bool {
+        let commit_time = self.commit_time();
+        let has_less_goodput = self.bytes().is_some_and(|bytes| bytes < baseline.bytes / 2);
+        is_clear_gain(commit_time, if has_less_goodput { baseline.expected } else { baseline.break_even })
+    }
 }
 
 impl Trials {
     pub(super) fn has_failed(&self, node: NodeId, now: MonoTime) -> bool {
         self.failed.get(&node).is_some_and(|until| now < *until)
     }
-
-    /// Forgets the commit times, because they belong to another leadership or are outdated.
-    pub(crate) fn forget_samples(&mut self) {
-        (self.uncommitted, self.waits) = Default::default();
-    }
-
-    fn sample(&mut self, status: &EngineStatus, now: MonoTime) {
-        if self.uncommitted.back().is_none_or(|(last, _)| *last < status.last_index) {
-            self.uncommitted.push_back((status.last_index, now));
-        }
-        self.uncommitted.retain(|(last, _)| *last > status.commit_index);
-        self.waits.rotate_right(1);
-        self.waits[0] = self.uncommitted.front().map_or(Duration::ZERO, |(_, since)| now.since(*since));
-    }
-
-    /// Returns a lower bound on the usual time of a commit.
-    fn commit_time(&self) -> Duration {
-        let mut waits = self.waits;
-        *waits.select_nth_unstable(SAMPLES / 2).1
-    }
 }
 
 impl<P: Protocol> ProtocolEngine<P> {
-    /// Measures the commits at one of the leader's checks, if a trial runs or may begin. Returns the predecessor if this
+    /// Samples the commits at one of the leader's checks, if a trial runs or may begin. Returns the predecessor if this
     /// leader has failed its trial.
     pub(super) fn observe_trial(&mut self, status: &EngineStatus) -> Option<BetterLeader> {
         self.trials.own.take_if(|(_, _, until)| self.now >= *until);
         if self.trials.own.is_none() && self.placement.candidates().next().is_none() {
-            self.trials.forget_samples();
+            self.trials.commits = None;
             return None;
         }
-        self.trials.sample(status, self.now);
-        let (predecessor, its_commit_time, until) = self.trials.own?;
-        let score = self.score_of(self.config.node, &status.membership)?;
-        let has_failed = CLEARLY_SLOWER.is_exceeded(self.trials.commit_time(), its_commit_time.max(score.commit));
+        let commits = self.trials.commits.get_or_insert_default();
+        commits.sample(self.now);
+        let (predecessor, _, until) = self.trials.own.filter(|(_, baseline, _)| commits.are_worse_than(baseline))?;
         let members = &status.membership;
-        let could_lead = members.is_voter(predecessor)
-            && !self.is_inactive(predecessor)
-            && !self.has_slow_disk(predecessor, members, &CLEARLY_SLOWER);
-        if !has_failed || !could_lead {
+        if !members.is_voter(predecessor)
+            || self.is_inactive(predecessor)
+            || self.has_slow_disk(predecessor, members, &CLEARLY_SLOWER)
+        {
             return None;
         }
         self.trials.own = None;
@@ -82,14 +115,18 @@ impl<P: Protocol> ProtocolEngine<P> {
         Some((predecessor, until))
     }
 
-    /// Puts the successor on trial. `calculated` is the commit time in this leader's score.
-    pub(super) fn begin_trial(&mut self, successor: NodeId, calculated: Duration) {
-        self.send_probe(successor, Probe::Trial(self.trials.commit_time().max(calculated)));
+    /// Puts the successor on trial, given this leader's score and the successor's score.
+    pub(super) fn begin_trial(&mut self, successor: NodeId, own: Score, other: Score) {
+        let commits = self.trials.commits.take().unwrap_or_default();
+        let measured_put = own.put + commits.commit_time().saturating_sub(own.commit);
+        let break_even = other.commit + measured_put.saturating_sub(other.put);
+        let baseline = Baseline { expected: other.commit, break_even, bytes: commits.bytes().unwrap_or(0) };
+        self.send_probe(successor, Probe::Trial(baseline));
     }
 
-    pub(super) fn on_trial(&mut self, predecessor: NodeId, commit_time: Duration) {
+    pub(super) fn on_trial(&mut self, predecessor: NodeId, baseline: Baseline) {
         self.trials.own =
-            Some((predecessor, commit_time, self.now + self.config.timing.election_timeout * TRIAL_TIMEOUTS));
+            Some((predecessor, baseline, self.now + self.config.timing.election_timeout * TRIAL_TIMEOUTS));
     }
 
     pub(super) fn on_trial_failed(&mut self, voter: NodeId) {
