@@ -1,8 +1,8 @@
 //! The handle of a running replica.
 //!
 //! A request that is rejected because there is no leader was definitely not applied, so the handle retries it under a
-//! new id. The handle gives up after the time that an election takes, so that the client can try another node: this
-//! node may be partitioned. A write that times out has an unknown outcome. A read changes nothing and is retried.
+//! new id. While the node hears of no leader, the handle gives up after the time that an election takes, so that the client
+//! can try another node: this node may be partitioned. A write that times out has an unknown outcome. A read changes nothing and is retried.
 //! Operations that take several requests are in [`change_membership`], [`leader_transfer`] and [`switch_engine`].
 
 mod change_membership;
@@ -147,7 +147,7 @@ impl Replica {
         }
     }
 
-    /// Calls `request_once`, and retries while there is no leader, for at most the duration of one attempt. Returns
+    /// Calls `request_once`, and retries while no leader takes the request. Returns
     /// `None` if a request has no response by the deadline, after `attempt_timeout`, or shortly after another leader
     /// was elected.
     pub(crate) async fn request_leader(
@@ -169,7 +169,7 @@ impl Replica {
         on_new_leader: OnNewLeader,
         request: impl Fn(RequestId) -> Request,
     ) -> Result<Option<Response>, RequestError> {
-        let mut leader_deadline = None;
+        let (mut last_attempt, mut leader_deadline) = (None, None);
         loop {
             let role_changed = self.shared.role_changed.notified();
             let lost_with_leader = async {
@@ -184,8 +184,14 @@ impl Replica {
             match self.request_once(deadline, abandoned, awaits, &request).await? {
                 Some(Response::Rejected(reason @ (Rejection::NoLeader | Rejection::NotLeader { .. }))) => {
                     let now = Instant::now();
-                    let until = *leader_deadline
-                        .get_or_insert_with(|| now + self.wait_for_leader(deadline.saturating_duration_since(now)));
+                    // At the deadline, an attempt in progress would turn a rejection into an unknown outcome.
+                    let mut until = *last_attempt.get_or_insert_with(|| deadline - (deadline - now) / 4);
+                    if matches!(reason, Rejection::NotLeader { leader: Some(_) }) {
+                        // No other node would serve the request during a transfer, which takes long over a full link.
+                        leader_deadline = None;
+                    } else {
+                        until = until.min(*leader_deadline.get_or_insert_with(|| now + self.wait_for_leader()));
+                    }
                     // Try again after the pause, whatever ended it.
                     let _ = timeout_at((now + RETRY_PAUSE).min(until), role_changed).await;
                     if Instant::now() >= until {
@@ -197,14 +203,12 @@ impl Replica {
         }
     }
 
-    /// Returns how long a request that has this much time left may wait for a leader.
-    ///
-    /// A node that has lost its leader long ago is partitioned, and its clients should try another node at once. The wait also
-    /// ends well before the deadline, at which an attempt in progress would turn a rejection into an unknown outcome.
-    fn wait_for_leader(&self, left: Duration) -> Duration {
+    /// Returns how long a request may wait for an election. A node that has lost its leader long ago is partitioned, and its
+    /// clients should try another node at once.
+    fn wait_for_leader(&self) -> Duration {
         let lost_for = self.shared.leader_lost_at.lock().map_or(Duration::ZERO, |at| clock::now().since(at));
         let election = self.attempt_timeout.saturating_mul(2).saturating_sub(lost_for);
-        election.max(RETRY_PAUSE).min(self.attempt_timeout).min(left - left / 4)
+        election.max(RETRY_PAUSE).min(self.attempt_timeout)
     }
 
     /// Sends a proposal, and waits for the state machine's reply.

@@ -195,6 +195,23 @@ mod tests {
         assert!(waited < RETRY_PAUSE / 2, "{waited:?} after the election");
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn a_proposal_waits_for_a_slow_transfer_but_is_rejected_before_its_timeout() {
+        let (harness, since, reason) =
+            (Harness::new(), Instant::now(), Rejection::NotLeader { leader: Some(NodeId(3)) });
+        let reject = async {
+            loop {
+                harness.reject(harness.next_proposal().await, reason.clone());
+            }
+        };
+        let timeout = 8 * harness.replica.attempt_timeout;
+        tokio::select! {
+            write = harness.replica.propose(Bytes::from("x"), timeout) => assert_eq!(write, Err(reason.clone().into())),
+            () = reject => {}
+        }
+        assert!((timeout / 2..timeout).contains(&since.elapsed()), "{:?}", since.elapsed());
+    }
+
     /// The old leader's rejection may arrive after the new leader is known.
     #[tokio::test(start_paused = true)]
     async fn a_late_rejection_by_the_old_leader_causes_no_pause() {
