@@ -110,7 +110,7 @@ pub use replicated_log::{
     Unconditional,
 };
 pub use snapshot::{SnapshotFile, SnapshotId, SnapshotManifest, SnapshotStore};
-pub use state_machine::{AppliedState, DigestTask, EntryAction, StateMachine, TableWriter, WriteTask};
+pub use state_machine::{AppliedState, DigestTask, EntryAction, Lookahead, StateMachine, TableWriter, WriteTask};
 pub use store::{LogCounter, LogCounts, ReadApplied, ScrubCounts, ScrubStep, Store, StoreCounts};
 pub use store_error::StoreError;
 pub use tables::{Table, TableBatch, TableRead, Tables, Visit};

@@ -215,8 +215,8 @@ pub trait ReplicatedLog: Send + Sync {
     }
 
     /// Works like [`append`](Self::append), but may return as soon as the leader has applied the command, while this
-    /// node still lags. Use it for a small, urgent command whose caller does not read this node's state afterwards. By
-    /// default, it waits for this node.
+    /// node still lags, or as soon as a [`Lookahead`](crate::Lookahead) has the reply. Use it for a small, urgent command whose
+    /// caller does not read this node's state afterwards. By default, it waits for this node.
     async fn propose_with_early_reply(&self, command: Bytes, timeout: Duration) -> Result<Applied, RequestError> {
         self.append(command, timeout).await
     }

@@ -133,6 +133,13 @@ pub type WriteTask = Box<dyn FnOnce() -> Result<bool, StoreError> + Send>;
 /// The body of a thread that writes the tables. It returns when its state machine is dropped, or when a write fails.
 pub type TableWriter = Box<dyn FnOnce() -> Result<(), StoreError> + Send>;
 
+/// A function that finds the reply to a committed entry on the thread that must never wait, while the state machine applies
+/// entries on its own thread.
+///
+/// It gets the committed entries that are not known to be applied, in order and without runs of no-ops, and one of them. The
+/// state machine may have applied any number of them, or installed a snapshot. It returns `None` unless the reply is certain.
+pub type Lookahead = Box<dyn FnMut(&[SharedEntry], &Entry) -> Option<Bytes> + Send>;
+
 /// A deterministic state machine. Every replica applies the same entries in the same order, and must end in the same
 /// state.
 ///
@@ -180,6 +187,12 @@ pub trait StateMachine: Send + 'static {
     fn is_quick(&self, entries: &[SharedEntry]) -> bool {
         let _ = entries;
         false
+    }
+
+    /// Returns a function for the [early replies](crate::ReplicatedLog::propose_with_early_reply) that must not wait for a slow
+    /// command. A replica calls this once.
+    fn lookahead(&self) -> Option<Lookahead> {
+        None
     }
 
     /// Returns how often the log time must advance when there are no writes, for example to expire data. Returns `None`

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{
-    Applied, AppliedMembership, DigestTask, LogIndex, Record, SharedEntry, SnapshotId, SnapshotManifest, SnapshotStore,
+    AppliedMembership, DigestTask, LogIndex, Record, SharedEntry, SnapshotId, SnapshotManifest, SnapshotStore,
     StateMachine, StoreError, Transport, WriteTask,
 };
 use parking_lot::Mutex;
@@ -23,7 +23,7 @@ use crate::consistency_check::{AppliedHash, batch_max};
 use crate::counters::Counters;
 use crate::early_reply::WantedReplies;
 use crate::error::{FatalError, PartError, catch_panic, fatal};
-use crate::pending::{Pending, Response};
+use crate::pending::Pending;
 use crate::pressure::Gauges;
 use crate::transfer_task::TransferTask;
 use crate::watchdog::{Iteration, Watchdog};
@@ -237,11 +237,7 @@ impl Applier {
         let count = replies.len();
         let applied = self.record_applied(count, entries[count - 1].index)?;
         self.wanted_replies.send(&*self.transport, entries, &replies);
-        let responses = entries.iter().zip(replies).filter_map(|(entry, reply)| {
-            let id = entry.payload.request_id()?;
-            Some((id, Response::Applied(Applied { index: entry.index, reply })))
-        });
-        self.pending.respond(responses);
+        self.pending.respond_applied(entries, replies);
         Ok((count, applied))
     }
 

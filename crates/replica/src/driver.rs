@@ -38,9 +38,10 @@ use crate::core::{ActionHandler, Core};
 use crate::counters::Counters;
 use crate::early_reply::{EarlyReplyMessage, WantedReplies};
 use crate::error::FatalError;
+use crate::lookahead::Unapplied;
 use crate::milestones::Milestones;
 use crate::pending::{Pending, Response};
-use crate::pressure::{Gauges, PressureMonitor};
+use crate::pressure::{Gauges, PressureMonitor, WAIT_TARGET};
 use crate::quorum_silence::QuorumSilence;
 use crate::receiver::PeerMessage;
 use crate::role_metrics;
@@ -84,6 +85,8 @@ pub(crate) struct Driver<E: Engine> {
     pub(crate) applier: Arc<Mutex<Applier>>,
     /// The result of entries that this task applied itself, kept until it is reported to the engine.
     pub(crate) applied_here: Option<AppliedHash>,
+    /// This is `None` if the state machine has no lookahead.
+    pub(crate) unapplied: Option<Unapplied>,
     pub(crate) jobs: worker::Sender<ApplierJob>,
     pub(crate) log_reads: worker::Sender<LogRead>,
     pub(crate) transport: Arc<dyn Transport>,
@@ -136,16 +139,16 @@ pub(crate) struct SharedStatus {
 }
 
 impl SharedStatus {
-    pub(crate) fn of<E: Engine>(core: &Core<E>, snapshot_index: LogIndex) -> SharedStatus {
+    pub(crate) fn of<E: Engine>(node: NodeId, core: &Core<E>, snapshot_index: LogIndex) -> SharedStatus {
         let engine = core.engine().status();
         let role = RoleChange { role: engine.role, leader: engine.leader, ballot: engine.ballot };
-        SharedStatus::new(StatusSnapshot { engine, applied_index: core.applied(), snapshot_index }, role)
+        SharedStatus::new(node, StatusSnapshot { engine, applied_index: core.applied(), snapshot_index }, role)
     }
 
-    pub(crate) fn new(status: StatusSnapshot, role: RoleChange) -> SharedStatus {
+    pub(crate) fn new(node: NodeId, status: StatusSnapshot, role: RoleChange) -> SharedStatus {
         let (status, role) = (watch::Sender::new(status), watch::Sender::new(role));
         let (status, role) = (Arc::new(status), Arc::new(role));
-        let (applied_membership, counters, watchdog, wanted_replies, gauges, versions) = Default::default();
+        let (applied_membership, counters, watchdog, gauges, versions) = Default::default();
         SharedStatus {
             status,
             role,
@@ -157,7 +160,7 @@ impl SharedStatus {
             applied_membership,
             counters,
             watchdog,
-            wanted_replies,
+            wanted_replies: Arc::new(WantedReplies::new(node)),
             gauges,
             versions,
         }
@@ -305,7 +308,9 @@ impl<E: Engine> Driver<E> {
             .send_if_modified(|was_silent| std::mem::replace(was_silent, is_silent) != is_silent);
         self.shared.watchdog.disk.set(self.pressure.unsynced.oldest());
         self.shared.counters.pending_writes.store(self.pressure.unsynced.len() as u64, Ordering::Relaxed);
+        self.unapplied.iter_mut().for_each(|unapplied| unapplied.on_applied(self.core.applied()));
         if self.pressure.is_due(now) {
+            self.look_ahead(now);
             self.pressure.sample(&self.shared.status.borrow().engine, &*self.transport, &self.shared.gauges, now);
         }
         if self.snapshots.policy.is_due(now, self.core.applied()) {
@@ -320,6 +325,16 @@ impl<E: Engine> Driver<E> {
         if now >= self.diagnostics_due {
             self.diagnostics_due = now + DIAGNOSTICS_INTERVAL;
             self.publish_diagnostics();
+        }
+    }
+
+    /// Gives the early replies that are certain, if the state machine's queue is full.
+    fn look_ahead(&mut self, now: MonoTime) {
+        let is_full = self.shared.gauges.read(now).state_machine > WAIT_TARGET;
+        if let Some(unapplied) = self.unapplied.as_mut().filter(|_| is_full) {
+            let (entries, replies) = unapplied.replies(|id| self.shared.wanted_replies.contains(id));
+            self.shared.wanted_replies.send(&*self.transport, &entries, &replies);
+            self.pending.respond_applied(&entries, replies);
         }
     }
 
@@ -402,10 +417,11 @@ impl<E: Engine> Driver<E> {
         Ok(None)
     }
 
-    fn send_to_applier(&self, generation: u64, entries: Vec<SharedEntry>) -> Result<(), FatalError> {
+    fn send_to_applier(&mut self, generation: u64, entries: Vec<SharedEntry>) -> Result<(), FatalError> {
         if entries.is_empty() {
             return Ok(());
         }
+        self.unapplied.iter_mut().for_each(|unapplied| unapplied.extend(&entries));
         self.jobs.send(ApplierJob::Apply { generation, entries }).map_err(|_| thread_ended("applier"))
     }
 
@@ -437,6 +453,7 @@ impl<E: Engine> Driver<E> {
             }
             Request::Propose { id, data, .. } => Input::Propose { id, data: consensus_api::Data(data) },
             Request::ProposeWithEarlyReply { id, data, .. } => {
+                self.shared.wanted_replies.add(id);
                 let leader = self.shared.role.borrow().leader;
                 if let Some(leader) = leader.filter(|leader| *leader != self.node) {
                     EarlyReplyMessage::Wanted(id).send(&*self.transport, leader);

@@ -50,9 +50,11 @@ impl EarlyReplyMessage {
     }
 }
 
-/// The requests of other nodes that want an early reply from this node.
-#[derive(Default)]
-pub(crate) struct WantedReplies(Mutex<Wanted>);
+/// The requests that want an early reply from this node.
+pub(crate) struct WantedReplies {
+    node: NodeId,
+    wanted: Mutex<Wanted>,
+}
 
 #[derive(Default)]
 struct Wanted {
@@ -62,8 +64,16 @@ struct Wanted {
 }
 
 impl WantedReplies {
+    pub(crate) fn new(node: NodeId) -> WantedReplies {
+        WantedReplies { node, wanted: Mutex::default() }
+    }
+
+    pub(crate) fn contains(&self, id: RequestId) -> bool {
+        self.wanted.lock().ids.contains(&id)
+    }
+
     pub(crate) fn add(&self, id: RequestId) {
-        let mut wanted = self.0.lock();
+        let mut wanted = self.wanted.lock();
         if wanted.recent.len() >= WANTED_MAX
             && let Some(oldest) = wanted.recent.pop_front()
         {
@@ -73,15 +83,16 @@ impl WantedReplies {
         wanted.ids.insert(id);
     }
 
-    /// Sends the wanted replies to these applied entries.
+    /// Sends the replies to these entries that other nodes want.
     pub(crate) fn send(&self, transport: &dyn Transport, entries: &[SharedEntry], replies: &[Bytes]) {
-        let mut wanted = self.0.lock();
+        let mut wanted = self.wanted.lock();
         if wanted.ids.is_empty() {
             return;
         }
         for (entry, reply) in entries.iter().zip(replies) {
             if let Some(id) = entry.payload.request_id()
                 && wanted.ids.remove(&id)
+                && id.origin != self.node
                 && reply.len() <= REPLY_BYTES_MAX
             {
                 let message = EarlyReplyMessage::Reply { id, index: entry.index, reply: Data(reply.clone()) };
@@ -97,9 +108,9 @@ mod tests {
 
     #[test]
     fn a_leader_remembers_a_bounded_number_of_requests() {
-        let (replies, id) = (WantedReplies::default(), |sequence| RequestId { sequence, ..RequestId::default() });
+        let (replies, id) = (WantedReplies::new(NodeId(1)), |sequence| RequestId { sequence, ..RequestId::default() });
         (0..=WANTED_MAX as u64).for_each(|sequence| replies.add(id(sequence)));
-        let wanted = replies.0.lock();
+        let wanted = replies.wanted.lock();
         assert_eq!((wanted.ids.len(), wanted.ids.first()), (WANTED_MAX, Some(&id(1))));
     }
 }

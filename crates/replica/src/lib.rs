@@ -66,6 +66,7 @@ mod histogram;
 mod history;
 mod holes;
 mod log_summary;
+mod lookahead;
 mod members;
 mod message;
 mod milestones;
@@ -205,8 +206,9 @@ pub fn start<E: Engine>(config: ReplicaConfig, parts: Parts) -> Result<Replica, 
 
     let transport = parts.transport.clone();
     let pending = Arc::new(Pending::new(node, boot, requests_max));
+    let unapplied = parts.machine.lookahead().map(lookahead::Unapplied::new);
     let (version, shape) = (parts.machine.version(), parts.machine.shape());
-    let shared = SharedStatus { versions: Arc::new(Versions::new(version)), ..SharedStatus::of(&core, newest) };
+    let shared = SharedStatus { versions: Arc::new(Versions::new(version)), ..SharedStatus::of(node, &core, newest) };
     *shared.counters.stored.lock() = stored;
     shared.applied_membership.lock().clone_from(&applied.membership);
     let (completion_sender, completions) = mpsc::unbounded_channel();
@@ -233,6 +235,7 @@ pub fn start<E: Engine>(config: ReplicaConfig, parts: Parts) -> Result<Replica, 
         applier,
         quick_log,
         applied_here: None,
+        unapplied,
         jobs,
         log_reads,
         transport: transport.clone(),

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use consensus_api::{Applied, LogIndex, MonoTime, NodeId, Rejection, RequestId};
+use bytes::Bytes;
+use consensus_api::{Applied, LogIndex, MonoTime, NodeId, Rejection, RequestId, SharedEntry};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -102,6 +103,13 @@ impl Pending {
                 let _ = sender.send(response);
             }
         }
+    }
+
+    /// Completes the requests of these entries with their replies.
+    pub(crate) fn respond_applied(&self, entries: &[SharedEntry], replies: Vec<Bytes>) {
+        self.respond(entries.iter().zip(replies).filter_map(|(entry, reply)| {
+            Some((entry.payload.request_id()?, Response::Applied(Applied { index: entry.index, reply })))
+        }));
     }
 
     /// Reports an unknown outcome to all requests that wait for an entry: a snapshot has replaced entries that this

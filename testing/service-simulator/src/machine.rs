@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{AppliedState, DigestTask, LogIndex, Record, SharedEntry, StateMachine, StoreError, WriteTask};
+use consensus_api::{
+    AppliedState, DigestTask, LogIndex, Lookahead, Record, SharedEntry, StateMachine, StoreError, WriteTask,
+};
 use kv_machine::KvMachine;
 use parking_lot::Mutex;
 use runtime::simulation::spend;
@@ -54,6 +56,10 @@ impl StateMachine for TimedMachine {
 
     fn apply_noops(&mut self, run: Record) -> Result<(), StoreError> {
         self.machine.apply_noops(run)
+    }
+
+    fn lookahead(&self) -> Option<Lookahead> {
+        self.machine.lookahead()
     }
 
     fn tick_interval(&self) -> Option<Duration> {

@@ -81,7 +81,7 @@ impl Harness {
             digests: runtime::worker::sync_channel(1).0,
             pending: Arc::new(Pending::new(NodeId(1), 1, 64)),
             proposer: Arc::new(Proposer::new(&Default::default(), Default::default())),
-            shared: SharedStatus::new(status, role),
+            shared: SharedStatus::new(NodeId(1), status, role),
             stopped: stops,
         };
         Harness { replica, requests: Mutex::new(asked), stopped }

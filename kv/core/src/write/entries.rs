@@ -17,7 +17,7 @@ use kv_machine::{AUTH_CHANGED_REPLY, AuthState};
 use replica::proposer::{Proposer, Target, Write};
 use runtime::time::Instant;
 
-use super::urgency::{class_of, takes_early_reply};
+use super::urgency::{class_of, opens_session, takes_early_reply};
 use crate::backend::{Backend, too_large};
 use crate::error::{Error, Unknown};
 use crate::limit::Limit;
@@ -61,11 +61,13 @@ impl EntrySize {
 pub(super) struct Terms {
     users: Arc<AuthState>,
     takes_early_reply: bool,
+    opens_session: bool,
 }
 
 impl PartialEq for Terms {
     fn eq(&self, other: &Terms) -> bool {
-        (self.users.version, self.takes_early_reply) == (other.users.version, other.takes_early_reply)
+        let [own, other] = [self, other].map(|it| (it.users.version, it.takes_early_reply, it.opens_session));
+        own == other
     }
 }
 
@@ -96,7 +98,9 @@ impl Entries {
         requests: Vec<Request>,
         deadline: Instant,
     ) -> impl Future<Output = Vec<Proposed>> {
-        let (key, class) = (Terms { users, takes_early_reply: takes_early_reply(&requests) }, class_of(&requests));
+        let takes_early_reply = takes_early_reply(&requests);
+        let key = Terms { users, takes_early_reply, opens_session: takes_early_reply && opens_session(&requests) };
+        let class = class_of(&requests);
         self.proposer.submit(self, Write { commands: requests, key, flow, class, deadline })
     }
 

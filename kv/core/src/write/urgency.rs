@@ -1,7 +1,7 @@
 //! Recognizes the requests that decide how long leases and sessions live. An overloaded node never holds them back.
 //!
-//! A client gives up its lease or session if a renewal gets no response in time. So a renewal also takes the leader's
-//! reply, and does not wait until a lagging node has applied it. No read may take such an entry for its barrier.
+//! A client gives up its lease or session if a renewal gets no response in time. So a renewal also takes an early
+//! reply, and waits neither for a lagging node nor for a slow command. No read may take such an entry for its barrier.
 
 use kv_api::mvcc::{self, LeaseCommand};
 use kv_api::{Command, Request};
@@ -14,6 +14,11 @@ pub(super) fn class_of(requests: &[Request]) -> Class {
 
 pub(super) fn takes_early_reply(requests: &[Request]) -> bool {
     requests.iter().all(|request| is_renewal(&request.command))
+}
+
+/// Only the state machine can open a session, so the renewals in the same entry would wait for it.
+pub(super) fn opens_session(requests: &[Request]) -> bool {
+    requests.iter().any(|request| matches!(request.command, Command::OpenSession { .. }))
 }
 
 /// Opening a session counts too, because the session's time to live begins with it.

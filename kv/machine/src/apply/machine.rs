@@ -21,17 +21,17 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::session::AgeBound;
 use consensus_api::{
-    AppliedMembership, AppliedState, Ballot, DigestTask, DuplicateFilter, EntryAction, LogId, LogIndex, Membership,
-    Payload, Record, SharedEntry, StateMachine, StoreError, TableRead, TableWriter, Tables, WriteTask,
+    AppliedMembership, AppliedState, Ballot, DigestTask, DuplicateFilter, EntryAction, LogId, LogIndex, Lookahead,
+    Membership, Payload, Record, SharedEntry, StateMachine, StoreError, TableRead, TableWriter, Tables, WriteTask,
 };
 use parking_lot::Mutex;
 
 use self::write::WriterThread;
 use super::executor::Executor;
 use super::fast_path;
-use crate::auth::{AUTH_CHANGED_REPLY, AuthState, EntryContent, is_timed};
+use super::lookahead::RenewalLookahead;
+use crate::auth::{AUTH_CHANGED_REPLY, AuthState, EntryContent};
 use crate::error::KvError;
 use crate::reader::KvReader;
 use crate::sessions::{Sessions, session_store};
@@ -235,7 +235,7 @@ impl KvMachine {
             _ => return Err(KvError::AlreadyBootstrapped),
         }
         let (store, sessions) = (self.store.clone(), self.sessions.clone());
-        while Executor::new(&store, &mut sessions.lock(), 0).end_sessions(self.applied.log_time) {
+        while Executor::new(&store, &sessions, 0).end_sessions(self.applied.log_time) {
             self.queue_write()?;
         }
         self.write_durably()
@@ -309,12 +309,8 @@ impl StateMachine for KvMachine {
             if matches!(entry.payload, Payload::Membership { .. } | Payload::StopSign { .. } | Payload::Leader(_)) {
                 store.write().set_membership(self.applied.membership.clone());
             }
-            let mut sessions = sessions.lock();
-            if matches!(action, EntryAction::Execute(data) if is_timed(data)) {
-                sessions.record_bound(AgeBound::default());
-            }
-            let mut executor = Executor::new(&store, &mut sessions, self.recent_bytes_max.min(QUEUED_BYTES_MAX));
-            executor.begin_entry(entry.index, self.applied.log_time);
+            let mut executor = Executor::new(&store, &sessions, self.recent_bytes_max.min(QUEUED_BYTES_MAX));
+            executor.begin_entry(entry.index, self.applied.log_time, &action);
             let mut import = None;
             replies.push(match action {
                 EntryAction::Execute(data) => match auth.content_of(data) {
@@ -345,7 +341,7 @@ impl StateMachine for KvMachine {
             revision = executor.revision();
             let bytes = executor.changed_bytes() + replies.last().map_or(0, Bytes::len);
             let starts_mvcc = executor.has_mvcc() && self.written_mvcc.is_none();
-            drop(sessions);
+            drop(executor);
             // A step writes the tables, for which the sessions must be unlocked.
             if let (Some(request), Some(reply)) = (import, replies.last_mut()) {
                 *reply = self.apply_import(request)?;
@@ -398,6 +394,11 @@ impl StateMachine for KvMachine {
             .is_some_and(|bytes| self.unwritten_bytes + bytes <= self.unwritten_bytes_max)
     }
 
+    fn lookahead(&self) -> Option<Lookahead> {
+        let mut lookahead = RenewalLookahead::new(self.reader());
+        Some(Box::new(move |unapplied, entry| lookahead.reply(unapplied, entry)))
+    }
+
     fn tick_interval(&self) -> Option<Duration> {
         self.sessions.lock().tick_interval()
     }
@@ -430,8 +431,12 @@ impl StateMachine for KvMachine {
 
     fn reload(&mut self) -> Result<AppliedState, StoreError> {
         self.applied = applied_state(&*self.store.tables)?;
+        // The lookahead must not combine the new users with the old sessions.
+        let mut sessions = self.sessions.lock();
         self.store.reload()?;
-        *self.sessions.lock() = session_store::load(&*self.store.tables, &self.store.read())?;
+        *sessions = session_store::load(&*self.store.tables, &self.store.read())?;
+        (sessions.last_entry, sessions.last_denial) = (self.applied.position.index, self.applied.position.index);
+        drop(sessions);
         self.import = ImportRecord::read(&*self.store.tables)?;
         self.written_membership = self.applied.membership.clone();
         self.written_duplicates = self.applied.duplicates.clone();

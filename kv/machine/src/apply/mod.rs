@@ -2,7 +2,9 @@
 //!
 //! [`machine`] implements the trait that the driver calls, and decides when to write to the tables. [`executor`]
 //! defines what each command does. [`fast_path`] recognizes entries that the driver may apply on its own thread.
+//! [`lookahead`] finds the replies to renewals that wait behind other entries.
 
 mod executor;
 mod fast_path;
+mod lookahead;
 pub(crate) mod machine;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consensus_api::Data;
 use kv_api::{Change, Item, KeyRange, SessionId};
+use parking_lot::MutexGuard;
 use twox_hash::XxHash3_64;
 
 use crate::error::KvError;
@@ -82,6 +83,13 @@ struct StagedRange {
     count: usize,
     /// The number of staged changes that precede it.
     after: usize,
+}
+
+/// A key that a session or a lease has gained or lost.
+struct OwnerChange {
+    key: Bytes,
+    before: Option<Owner>,
+    after: Option<Owner>,
 }
 
 pub(crate) struct Overlay<'a> {
@@ -254,42 +262,44 @@ impl<'a> Overlay<'a> {
     }
 
     /// Keeps the changes of the command, which has succeeded at `revision`. Readers see all of them at once.
-    pub(crate) fn keep_staged(&mut self, revision: u64, sessions: &mut Sessions) {
+    pub(crate) fn keep_staged(&mut self, revision: u64, sessions: &mut MutexGuard<'_, Sessions>) {
         if !self.has_staged() {
             return;
         }
         self.clear_index();
         let store = self.store;
-        if self.staged.len() + self.ranges.iter().map(|range| range.count).sum::<usize>() > SHORT_WRITE_CHANGES_MAX {
-            store.write_long(|state| self.push_staged(state, revision, sessions));
-        } else {
-            self.push_staged(&mut store.write(), revision, sessions);
+        let moves =
+            if self.staged.len() + self.ranges.iter().map(|it| it.count).sum::<usize>() > SHORT_WRITE_CHANGES_MAX {
+                MutexGuard::unlocked(sessions, || store.write_long(|state| self.push_staged(state, revision)))
+            } else {
+                self.push_staged(&mut store.write(), revision)
+            };
+        for OwnerChange { key, before, after } in moves {
+            before.into_iter().for_each(|owner| sessions.remove_key(owner, &key));
+            after.into_iter().for_each(|owner| _ = sessions.add_key(owner, &key));
         }
     }
 
-    fn push_staged(&mut self, state: &mut State, revision: u64, sessions: &mut Sessions) {
+    fn push_staged(&mut self, state: &mut State, revision: u64) -> Vec<OwnerChange> {
+        let mut moves = Vec::new();
         let mut ranges = self.ranges.drain(..).peekable();
         for (at, staged) in self.staged.drain(..).enumerate() {
             while let Some(range) = ranges.next_if(|range| range.after == at) {
-                self.kept_bytes += delete_range(state, &range, revision, sessions);
+                self.kept_bytes += delete_range(state, &range, revision, &mut moves);
             }
             let (before, after) = (staged.before, staged.after());
             self.kept_bytes += change_bytes(&staged.key, staged.value_bytes());
             let Staged { key, item, value_hash, derived, .. } = staged;
             if before != after {
-                if let Some(before) = before {
-                    sessions.remove_key(before, &key);
-                }
-                if let Some(after) = after {
-                    sessions.add_key(after, &key);
-                }
+                moves.push(OwnerChange { key: key.clone(), before, after });
             }
             match derived {
                 Some(derived) => state.push_derived(&key, derived),
                 None => state.push(Change { revision, key: key.into(), item }, value_hash),
             }
         }
-        self.kept_bytes += ranges.map(|range| delete_range(state, &range, revision, sessions)).sum::<usize>();
+        self.kept_bytes += ranges.map(|range| delete_range(state, &range, revision, &mut moves)).sum::<usize>();
+        moves
     }
 
     pub(crate) fn kept_bytes(&self) -> usize {
@@ -313,11 +323,11 @@ impl<'a> Overlay<'a> {
 }
 
 /// Deletes the keys of a range in their order. Returns the size of the changes.
-fn delete_range(state: &mut State, range: &StagedRange, revision: u64, sessions: &mut Sessions) -> usize {
+fn delete_range(state: &mut State, range: &StagedRange, revision: u64, moves: &mut Vec<OwnerChange>) -> usize {
     let mut bytes = 0;
     state.push_range_deletion(revision, (&range.keys, range.count), |key, owner| {
         bytes += change_bytes(key, 0);
-        owner.into_iter().for_each(|owner| sessions.remove_key(owner, key));
+        moves.extend(owner.map(|_| OwnerChange { key: Bytes::copy_from_slice(key), before: owner, after: None }));
     });
     bytes
 }

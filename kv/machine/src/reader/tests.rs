@@ -68,7 +68,7 @@ fn a_reader_does_not_queue_behind_a_large_revision() {
     let applier = thread::spawn(move || {
         let mut overlay = Overlay::new(&store);
         (0..KEYS).for_each(|key| overlay.stage_delete(key.to_string().into(), None));
-        overlay.keep_staged(KEYS as u64 + 1, &mut Sessions::default());
+        overlay.keep_staged(KEYS as u64 + 1, &mut parking_lot::Mutex::new(Sessions::default()).lock());
     });
     let keys_meanwhile = returns(move || {
         while reader.get_recent(b"0").is_ok() {

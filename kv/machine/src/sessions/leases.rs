@@ -138,6 +138,11 @@ impl Leases {
         Ok(())
     }
 
+    /// Returns what a renewal of the lease would return, or `None` if it would fail.
+    pub(crate) fn granted_ttl_s(&self, id: LeaseId) -> Option<u64> {
+        self.record(id).filter(|record| !record.is_orphaned()).map(|record| record.ttl_s)
+    }
+
     /// Restarts the time to live, even after the deadline, and returns it in seconds.
     pub(crate) fn renew(&mut self, id: LeaseId, now: LogTime) -> Result<u64, Rejection> {
         let lease = self.granted.get_mut(&id).filter(|lease| !lease.record.is_orphaned());

@@ -29,8 +29,8 @@ use std::net::IpAddr;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use consensus_api::LogTime;
 use consensus_api::session::{AgeBound, Deadlines, ReplyWindow, RequestState, deadline};
+use consensus_api::{LogIndex, LogTime};
 use kv_api::{Command, Reply, SessionId, SessionInfo, SessionLimit, SessionPage, SessionTag};
 use serde::{Deserialize, Serialize};
 
@@ -87,6 +87,12 @@ pub(crate) struct Head {
     pub(crate) last_active: LogTime,
 }
 
+impl Head {
+    fn lives_until(&self, time: LogTime) -> bool {
+        deadline(self.last_active, self.ttl_ms) >= time
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Session {
     pub(crate) head: Head,
@@ -123,6 +129,10 @@ pub(crate) struct Sessions {
     /// The latest ages of the renewals that the log has recorded. It is `None` while the log has only entries of version 0.2.
     pub(crate) age_bound: Option<AgeBound>,
     pub(crate) timers: LocalTimers,
+    /// The last entry whose execution has begun, or that an installed snapshot covers.
+    pub(crate) last_entry: LogIndex,
+    /// The last entry in which a user may have been denied a lease.
+    pub(crate) last_denial: LogIndex,
     /// During a salvage without the stored sessions: the owners that the log has named so far.
     pub(crate) named: Option<BTreeSet<SessionId>>,
 }
@@ -190,6 +200,11 @@ impl Sessions {
             return Reply::SessionExpired;
         }
         self.acknowledge(id, acked_below);
+        self.kept_alive(id, place)
+    }
+
+    /// Returns the reply to a keep-alive that has renewed the session.
+    pub(crate) fn kept_alive(&self, id: SessionId, place: u64) -> Reply {
         let Some(session) = self.open.get(&id) else { return Reply::SessionExpired };
         let executed = session.replies.last_number().unwrap_or(0);
         // Each client of the session numbers its requests from 1, or from its own place in the log, and each of its
@@ -199,11 +214,14 @@ impl Sessions {
         Reply::KeptAlive { ttl_ms: session.head.ttl_ms, next_number }
     }
 
+    pub(crate) fn is_open(&self, id: SessionId, now: LogTime) -> bool {
+        self.open.get(&id).is_some_and(|session| session.head.lives_until(self.expired_before(now)))
+    }
+
     /// Restarts the time to live, and changes it if `ttl_ms` is set. Returns false if the session is not open.
     fn renew(&mut self, id: SessionId, ttl_ms: Option<u64>, now: LogTime) -> bool {
         let expired_before = self.expired_before(now);
-        let is_open =
-            |session: &&mut Session| deadline(session.head.last_active, session.head.ttl_ms) >= expired_before;
+        let is_open = |session: &&mut Session| session.head.lives_until(expired_before);
         let Some(session) = self.open.get_mut(&id).filter(is_open) else { return false };
         self.timers.renewals.on_renewal(now);
         let head = &mut session.head;

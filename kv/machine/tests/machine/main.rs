@@ -15,6 +15,7 @@ mod import;
 mod key_set;
 mod lease_access;
 mod leases;
+mod lookahead;
 mod members;
 mod model;
 mod mvcc;

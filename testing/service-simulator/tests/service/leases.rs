@@ -107,6 +107,35 @@ async fn a_renewal_near_the_end_of_a_stall_of_all_disks_lasts_its_time_to_live(e
     }
 }
 
+async fn a_renewal_does_not_wait_for_a_slow_command(engine: &str) {
+    for renewer in [0, 1] {
+        let ((cluster, ids), ttl) = (start(engine).await, 2 * SECOND);
+        let (session, channel) = (grant_both(&cluster, ids[renewer], ttl).await, etcd(&cluster, ids[renewer]).await);
+        let native = cluster.client().session_ttl(ttl).connect().await.unwrap();
+        native.put_ephemeral("lock", "", kv_api::Expect::Any).await.unwrap();
+        let set_change_ns = |ns| ids.iter().for_each(|id| cluster.change_costs(*id, |costs| costs.change_ns = ns));
+        set_change_ns(4_000_000_000);
+        let renewals = async {
+            let mut sent_at = Instant::now();
+            for _ in 0..10 {
+                sleep(ttl / 4).await;
+                set_change_ns(0);
+                sent_at = Instant::now();
+                let request = LeaseKeepAliveRequest { id: 1 };
+                let lease = async { channel.start(Method::LeaseKeepAlive, &request, false).await?.message().await };
+                let (lease, renewed) = tokio::join!(lease, session.keep_alive(TIMEOUT));
+                assert!(matches!(lease, Ok(LeaseKeepAliveResponse { ttl: 2, .. })) && renewed.is_ok());
+                assert!(sent_at.elapsed() < SECOND / 5, "{:?}", sent_at.elapsed());
+            }
+            sent_at
+        };
+        let (put, sent_at) = tokio::join!(crate::put(&cluster, ids[2], "slow"), renewals);
+        put.unwrap();
+        assert_within(&lifetimes(&cluster, &session, sent_at).await, ttl, SECOND / 5);
+        assert!(native.get("lock").await.unwrap().is_some());
+    }
+}
+
 async fn planned_changes_of_the_leader_extend_nothing(engine: &str) {
     let ((cluster, ids), ttl, sent_at) = (start(engine).await, 8 * SECOND, Instant::now());
     let session = grant_both(&cluster, ids[0], ttl).await;
@@ -145,6 +174,7 @@ with_each_engine!(
     sessions_that_are_kept_alive_survive_a_pause_of_a_single_node,
     a_follower_that_lags_renews_a_lease_before_it_has_caught_up,
     a_renewal_near_the_end_of_a_stall_of_all_disks_lasts_its_time_to_live,
+    a_renewal_does_not_wait_for_a_slow_command,
     planned_changes_of_the_leader_extend_nothing,
     an_outage_does_not_count_against_a_time_to_live,
     a_long_time_to_live_ends_although_all_nodes_keep_restarting,

@@ -4,30 +4,38 @@ use kv_api::UserRole;
 use kv_api::mvcc::{LeaseId, Rejection};
 
 use super::{ExecuteError, Executor};
+use crate::auth::AuthState;
+use crate::sessions::leases::Leases;
 
 impl Executor<'_> {
-    /// Checks that the user may use all of these leases. A missing lease passes, so that the command reports it.
     pub(super) fn check_lease_access(
-        &self,
+        &mut self,
         user: u32,
-        leases: impl IntoIterator<Item = LeaseId>,
+        ids: impl IntoIterator<Item = LeaseId>,
     ) -> Result<(), ExecuteError> {
         let users = self.overlay.store().read().auth.clone();
-        if !users.is_enabled {
+        if may_use_leases(&users, user, &self.sessions.leases, ids) {
             return Ok(());
         }
-        // A removed user may write no key.
-        let record = users.users.values().find(|record| record.id == user);
-        let writable = record.map(|record| users.keys_of(record, UserRole::Write)).unwrap_or_default();
-        if writable.covers(b"", None) {
-            return Ok(());
-        }
-        for lease in leases {
-            let Some(granted_by) = self.sessions.leases.record(lease).map(|record| record.user) else { continue };
-            if granted_by != Some(user) || self.sessions.leases.has_key_outside(lease, &writable) {
-                return Err(Rejection::LeaseDenied.into());
-            }
-        }
-        Ok(())
+        self.sessions.last_denial = self.sessions.last_entry;
+        Err(Rejection::LeaseDenied.into())
     }
+}
+
+/// Returns whether the user may use all of these leases. A missing lease passes, so that the command reports it.
+pub(crate) fn may_use_leases(
+    users: &AuthState,
+    user: u32,
+    leases: &Leases,
+    ids: impl IntoIterator<Item = LeaseId>,
+) -> bool {
+    if !users.is_enabled {
+        return true;
+    }
+    // A removed user may write no key.
+    let record = users.users.values().find(|record| record.id == user);
+    let writable = record.map(|record| users.keys_of(record, UserRole::Write)).unwrap_or_default();
+    let is_denied =
+        |id| leases.record(id).is_some_and(|record| record.user != Some(user) || leases.has_key_outside(id, &writable));
+    writable.covers(b"", None) || !ids.into_iter().any(is_denied)
 }

@@ -3,6 +3,8 @@
 //!
 //! The overlay stages the changes of one command, then keeps or discards all of them. A command that changes something
 //! increases the revision by one. Before the first command of an entry, the sessions of removed users end.
+//!
+//! The sessions are unlocked during work that may take long, because the [lookahead](super::lookahead) reads them.
 
 mod lease;
 mod lease_access;
@@ -11,13 +13,17 @@ mod native;
 
 use std::collections::BTreeSet;
 
-use consensus_api::{LogIndex, LogTime};
+use consensus_api::session::AgeBound;
+use consensus_api::{EntryAction, LogIndex, LogTime};
 use kv_api::mvcc::{Command as MvccCommand, Op};
 use kv_api::{
     BATCH_RESULT_BYTES_MAX, BATCH_WRITTEN_BYTES_MAX, Batch, Command, CommandError, Quantity, Replies, Reply, Request,
     SessionId, SessionLimit, SessionTag,
 };
+use parking_lot::{Mutex, MutexGuard};
 
+pub(super) use self::lease_access::may_use_leases;
+use crate::auth::is_timed;
 use crate::error::KvError;
 use crate::mvcc::overlay::Overlay;
 use crate::sessions::expiry::Expiry;
@@ -37,7 +43,7 @@ const PREFETCHED_REQUESTS: usize = 32;
 /// Executes the commands of an entry, one after the other.
 pub(crate) struct Executor<'a> {
     overlay: Overlay<'a>,
-    sessions: &'a mut Sessions,
+    sessions: MutexGuard<'a, Sessions>,
     revision: u64,
     /// The log time of the current entry.
     now: LogTime,
@@ -79,10 +85,10 @@ impl From<KvError> for ExecuteError {
 
 impl<'a> Executor<'a> {
     /// For `copy_bytes_max`, see [`Overlay::limit_copy`]. It affects no result.
-    pub(crate) fn new(store: &'a Store, sessions: &'a mut Sessions, copy_bytes_max: usize) -> Executor<'a> {
+    pub(crate) fn new(store: &'a Store, sessions: &'a Mutex<Sessions>, copy_bytes_max: usize) -> Executor<'a> {
         Executor {
             overlay: Overlay::new(store).with_copy_bytes_max(copy_bytes_max),
-            sessions,
+            sessions: sessions.lock(),
             revision: store.read().revision,
             now: LogTime::default(),
             next_place: 0,
@@ -96,10 +102,11 @@ impl<'a> Executor<'a> {
     }
 
     /// Starts an entry with this log time. Ends the sessions that have expired, in the order of their deadlines.
-    pub(crate) fn begin_entry(&mut self, index: LogIndex, now: LogTime) {
-        const PLACES: u64 = Batch::REQUESTS_MAX as u64;
-        assert!(index.0 < u64::MAX / PLACES, "the log has {index} entries, too many to number their requests");
-        (self.now, self.next_place) = (now, index.0 * PLACES);
+    pub(crate) fn begin_entry(&mut self, index: LogIndex, now: LogTime, action: &EntryAction<'_>) {
+        if matches!(action, EntryAction::Execute(data) if is_timed(data)) {
+            self.sessions.record_bound(AgeBound::default());
+        }
+        (self.now, self.next_place, self.sessions.last_entry) = (now, first_place(index), index);
         (self.ended_records, self.result_bytes, self.written_bytes) = (0, 0, 0);
         self.rejects_duplicates = false;
         self.sessions.timers.on_entry(now);
@@ -287,7 +294,7 @@ impl<'a> Executor<'a> {
 
     fn keep_staged(&mut self) {
         self.revision = self.revision_so_far();
-        self.overlay.keep_staged(self.revision, self.sessions);
+        self.overlay.keep_staged(self.revision, &mut self.sessions);
     }
 
     /// Checks that the session does not own too many keys after this command.
@@ -323,6 +330,13 @@ impl<'a> Executor<'a> {
         self.written_bytes += bytes;
         Ok(())
     }
+}
+
+/// Returns the place of an entry's first request.
+pub(super) fn first_place(index: LogIndex) -> u64 {
+    const PLACES: u64 = Batch::REQUESTS_MAX as u64;
+    assert!(index.0 < u64::MAX / PLACES, "the log has {index} entries, too many to number their requests");
+    index.0 * PLACES
 }
 
 fn key_of_put(command: &Command) -> Option<&[u8]> {

@@ -5,6 +5,7 @@ use kv_api::mvcc::{
     ALARMS_MAX, Command, LEASE_CHECK_WORK_BYTES, LeaseCommand, MemberAlarm, Op, Outcome, Rejection, Reply,
 };
 use kv_api::{BATCH_RESULT_BYTES_MAX, KvLimits, Quantity};
+use parking_lot::MutexGuard;
 
 use super::{ExecuteError, Executor};
 use crate::mvcc::{Evaluator, OpError, check_revision};
@@ -63,9 +64,10 @@ impl Executor<'_> {
     /// that limit.
     fn stage_op(&mut self, op: Op) -> Result<Reply, ExecuteError> {
         self.charge(0)?;
-        let check_lease = |lease| self.sessions.leases.check_attach(lease);
+        let sessions = MutexGuard::mutex(&self.sessions);
+        let check_lease = |lease| sessions.lock().leases.check_attach(lease);
         let mut evaluator = Evaluator::for_command(&mut self.overlay, &check_lease);
-        let reply = evaluator.evaluate(op);
+        let reply = MutexGuard::unlocked(&mut self.sessions, || evaluator.evaluate(op));
         self.written_bytes += evaluator.work_bytes();
         let reply = reply?;
         self.charge(0)?;
