@@ -23,10 +23,13 @@ pub enum Probe {
     Confirm(LogIndex),
     /// Responds to [`Probe::Confirm`].
     Confirmed(LogIndex),
-    /// The leader transfers its leadership to the receiver on trial.
-    Trial(Baseline),
-    /// The sender has missed its baseline, so it returns the leadership.
-    TrialFailed,
+    /// Tells a voter that the leader transfers its leadership on trial.
+    Trial {
+        /// The voter that is on trial.
+        successor: NodeId,
+        /// What the successor must achieve.
+        baseline: Baseline,
+    },
 }
 
 /// What a leader on trial is compared with.

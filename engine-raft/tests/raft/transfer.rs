@@ -138,7 +138,9 @@ fn a_leader_that_has_failed_its_trial_resumes_if_its_predecessor_is_down() {
     cluster.elect(1);
     cluster.run(200);
     cluster.set_sync_ms(&[2, 3, 4, 5], 60);
-    cluster.node(1).receive_any(2, EngineMessage::Probe(Probe::Trial(Default::default())));
+    cluster
+        .node(1)
+        .receive_any(2, EngineMessage::Probe(Probe::Trial { successor: NodeId(1), baseline: Default::default() }));
     let mut is_transferring = |_: &u32| {
         cluster.propose(1);
         cluster.run(4);

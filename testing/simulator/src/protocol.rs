@@ -297,8 +297,7 @@ impl<P: DescribedProtocol> SimulatedEngine for ProtocolEngine<P> {
             EngineMessage::Probe(Probe::Clock(_)) => "Clock".to_owned(),
             EngineMessage::Probe(Probe::Confirm(index)) => format!("Confirm {index}"),
             EngineMessage::Probe(Probe::Confirmed(index)) => format!("Confirmed {index}"),
-            EngineMessage::Probe(Probe::Trial(_)) => "Trial".to_owned(),
-            EngineMessage::Probe(Probe::TrialFailed) => "TrialFailed".to_owned(),
+            EngineMessage::Probe(Probe::Trial { .. }) => "Trial".to_owned(),
             EngineMessage::Probe(Probe::Report(report)) if report.request.is_routine => "Measurement".to_owned(),
             EngineMessage::Probe(Probe::Report(report)) => format!("ProbeReport {}", report.ballot),
             EngineMessage::Acknowledgement(ack) => {

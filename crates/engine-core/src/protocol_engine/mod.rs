@@ -436,6 +436,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         if (before.leader, before.ballot.round) == (leader, ballot.round) {
             return;
         }
+        leader.into_iter().for_each(|leader| self.judge_trial(leader));
         let abandoned = self.forward_queue.abandon(leader);
         self.effects.rejected.extend(abandoned);
         self.reads.end_delegation(self.config.limits.reads_max);

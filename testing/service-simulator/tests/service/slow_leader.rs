@@ -124,6 +124,40 @@ async fn a_move_from_a_full_uplink_to_a_thinner_uplink_is_undone(engine: &str) {
     try_thin_uplink(engine, [150_000, 400_000], 0, 12).await;
 }
 
+/// Delays all links, and puts at `busy` until it leads.
+async fn move_leader_to(cluster: &Cluster, busy: NodeId, jitter_us: u64) {
+    cluster.set_paths(|_, _, lan| Path { delay_us: 20_000, jitter_us, ..lan });
+    while cluster.leader() != Some(busy) {
+        put_for(cluster, busy, 0).await;
+    }
+}
+
+async fn a_voter_that_loses_its_quorum_on_trial_is_not_chosen_again(engine: &str) {
+    let (cluster, [_, busy, _]) = start(engine).await;
+    move_leader_to(&cluster, busy, 0).await;
+    sleep(SECOND / 5).await;
+    cluster.set_paused(busy, true);
+    sleep(3 * SECOND).await;
+    cluster.set_paused(busy, false);
+    sleep(SECOND).await;
+    let (leader, before) = (cluster.leader(), leaderships(&cluster));
+    put_for(&cluster, busy, 40).await;
+    assert!(leader != Some(busy) && (cluster.leader(), leaderships(&cluster)) == (leader, before));
+}
+
+async fn a_better_leader_stays_although_the_load_falls_during_its_trial(engine: &str) {
+    let (cluster, [leader, busy, _]) = start(engine).await;
+    let large_puts = async {
+        loop {
+            http(&cluster, &[leader]).put(b"k", vec![0; 40_000].into(), WriteOptions::default()).await.unwrap();
+            sleep(SECOND / 2).await;
+        }
+    };
+    tokio::select! { biased; () = move_leader_to(&cluster, busy, 8_000) => {} () = large_puts => {} }
+    put_for(&cluster, busy, 15).await;
+    assert_eq!(cluster.leader(), Some(busy));
+}
+
 async fn an_option_keeps_a_slow_leader(engine: &str) {
     let flags = vec![format!("--engine={engine}"), "--engine-option=replace-slow-leader=false".to_owned()];
     let cluster = Cluster::new(vec![flags; 3], 3, &Costs::typical()).unwrap();
@@ -190,6 +224,8 @@ async fn each_node_of_a_ring_serves_or_refuses_at_once(engine: &str) {
 with_each_engine!(
     a_move_to_a_thin_uplink_is_undone_and_not_repeated,
     a_move_from_a_full_uplink_to_a_thinner_uplink_is_undone,
+    a_voter_that_loses_its_quorum_on_trial_is_not_chosen_again,
+    a_better_leader_stays_although_the_load_falls_during_its_trial,
     a_transfer_says_why_it_may_not_last,
     the_successor_of_a_leader_has_the_highest_priority,
     a_slow_leader_is_replaced_although_it_has_all_clients,

@@ -181,7 +181,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         self.placement.series[reason as usize].record_transfer(self.now, timeout);
         self.placement.candidates.clear();
         if let (Reason::Latency, Some(own), Some(other)) = (reason, own, self.score_of(best, members)) {
-            self.begin_trial(best, own, other);
+            self.begin_trial(best, own, other, members);
         }
         Some((best, until))
     }

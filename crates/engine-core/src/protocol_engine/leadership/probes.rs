@@ -52,8 +52,7 @@ impl<P: Protocol> ProtocolEngine<P> {
             Probe::Clock(log_time) => self.on_clock_reading(from, log_time),
             Probe::Confirm(index) => self.on_confirm(from, index),
             Probe::Confirmed(index) => self.on_confirmed(from, index),
-            Probe::Trial(baseline) => self.on_trial(from, baseline),
-            Probe::TrialFailed => self.on_trial_failed(from),
+            Probe::Trial { successor, baseline } => self.on_trial(from, successor, baseline),
             Probe::Request(request) => self.on_report_request(from, request),
             Probe::Report(report) => {
                 let is_deposed = self.leadership.is_suspended && report.ballot.round > self.leadership.ballot.round;

@@ -1,15 +1,16 @@
 //! Undoes a move to a [faster leader](super::placement) that has turned out to be slower.
 //!
 //! A score knows round trips, but no bandwidth. A voter with a thin uplink therefore looks good until it has to send all
-//! entries. So its predecessor sends it a [`Baseline`], and it returns the leadership if its latency or its goodput is clearly
-//! worse. The predecessor then does not choose it again for a long time.
+//! entries. So its predecessor announces a [`Baseline`], and it returns the leadership if its latency or its goodput is clearly
+//! worse. A full uplink may also cost it its quorum first. So **a voter fails if another node leads before the trial has ended**,
+//! and then no voter chooses it again for a long time.
 //!
 //! The baseline is fixed before the move. A full uplink also lengthens the round trips, so a later score would excuse it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use consensus_api::{EngineStatus, LogIndex, MonoTime, NodeId, Protocol, Write};
+use consensus_api::{EngineStatus, LogIndex, Membership, MonoTime, NodeId, Protocol, Write};
 
 use super::placement::{BetterLeader, PAUSE_TIMEOUTS_MAX, is_clear_gain};
 use super::rank::CLEARLY_SLOWER;
@@ -21,15 +22,25 @@ use crate::probe::{Baseline, Probe};
 const TRIAL_TIMEOUTS: u32 = 20;
 /// A trial is judged by this many checks, so that one stall does not fail it.
 const SAMPLES: usize = 7;
+/// Commits that wait this long show a full queue, in which the proposers leave at least twice as much.
+const FULL_QUEUE_WAIT_MIN: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Trials {
-    /// This node's predecessor, its baseline, and the end of the trial.
-    own: Option<(NodeId, Baseline, MonoTime)>,
+    current: Option<Trial>,
     /// The voters that have failed a trial, and until when they are no candidates.
     failed: BTreeMap<NodeId, MonoTime>,
     /// This leader's commits, while a trial runs or may begin.
     pub(crate) commits: Option<Commits>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Trial {
+    successor: NodeId,
+    /// The predecessor, until the successor has tried to return the leadership.
+    returns_to: Option<NodeId>,
+    baseline: Baseline,
+    until: MonoTime,
 }
 
 /// Measures a leader's commits, by timing one write at a time.
@@ -81,7 +92,8 @@ impl Commits {
     fn are_worse_than(&self, baseline: &Baseline) -> bool {
         let commit_time = self.commit_time();
         let has_less_goodput = self.bytes().is_some_and(|bytes| bytes < baseline.bytes / 2);
-        is_clear_gain(commit_time, if has_less_goodput { baseline.expected } else { baseline.break_even })
+        is_clear_gain(commit_time, baseline.break_even)
+            || has_less_goodput && commit_time >= baseline.expected + FULL_QUEUE_WAIT_MIN
     }
 }
 
@@ -95,14 +107,16 @@ impl<P: Protocol> ProtocolEngine<P> {
     /// Samples the commits at one of the leader's checks, if a trial runs or may begin. Returns the predecessor if this
     /// leader has failed its trial.
     pub(super) fn observe_trial(&mut self, status: &EngineStatus) -> Option<BetterLeader> {
-        self.trials.own.take_if(|(_, _, until)| self.now >= *until);
-        if self.trials.own.is_none() && self.placement.candidates().next().is_none() {
+        self.trials.current.take_if(|trial| self.now >= trial.until);
+        let own = self.trials.current.filter(|trial| trial.successor == self.config.node);
+        if own.is_none() && self.placement.candidates().next().is_none() {
             self.trials.commits = None;
             return None;
         }
         let commits = self.trials.commits.get_or_insert_default();
         commits.sample(self.now);
-        let (predecessor, _, until) = self.trials.own.filter(|(_, baseline, _)| commits.are_worse_than(baseline))?;
+        let trial = own.filter(|trial| commits.are_worse_than(&trial.baseline))?;
+        let predecessor = trial.returns_to?;
         let members = &status.membership;
         if !members.is_voter(predecessor)
             || self.is_inactive(predecessor)
@@ -110,29 +124,35 @@ impl<P: Protocol> ProtocolEngine<P> {
         {
             return None;
         }
-        self.trials.own = None;
-        self.send_probe(predecessor, Probe::TrialFailed);
-        Some((predecessor, until))
+        self.trials.current = Some(Trial { returns_to: None, ..trial });
+        Some((predecessor, trial.until))
     }
 
     /// Puts the successor on trial, given this leader's score and the successor's score.
-    pub(super) fn begin_trial(&mut self, successor: NodeId, own: Score, other: Score) {
+    pub(super) fn begin_trial(&mut self, successor: NodeId, own: Score, other: Score, members: &Membership) {
         let commits = self.trials.commits.take().unwrap_or_default();
         let measured_put = own.put + commits.commit_time().saturating_sub(own.commit);
         let break_even = other.commit + measured_put.saturating_sub(other.put);
         let baseline = Baseline { expected: other.commit, break_even, bytes: commits.bytes().unwrap_or(0) };
-        self.send_probe(successor, Probe::Trial(baseline));
+        let me = self.config.node;
+        for voter in members.all_voters().filter(|voter| *voter != me) {
+            self.send_probe(voter, Probe::Trial { successor, baseline });
+        }
+        self.on_trial(me, successor, baseline);
     }
 
-    pub(super) fn on_trial(&mut self, predecessor: NodeId, baseline: Baseline) {
-        self.trials.own =
-            Some((predecessor, baseline, self.now + self.config.timing.election_timeout * TRIAL_TIMEOUTS));
+    pub(super) fn on_trial(&mut self, predecessor: NodeId, successor: NodeId, baseline: Baseline) {
+        let until = self.now + self.config.timing.election_timeout * TRIAL_TIMEOUTS;
+        self.trials.current = Some(Trial { successor, returns_to: Some(predecessor), baseline, until });
     }
 
-    pub(super) fn on_trial_failed(&mut self, voter: NodeId) {
-        self.trials.failed.retain(|_, until| self.now < *until);
-        self.trials
-            .failed
-            .insert(voter, self.now + self.config.timing.election_timeout.saturating_mul(PAUSE_TIMEOUTS_MAX));
+    /// Fails the current trial if this new leader is not its successor.
+    pub(crate) fn judge_trial(&mut self, leader: NodeId) {
+        let Trials { current, failed, .. } = &mut self.trials;
+        if let Some(trial) = current.take_if(|trial| trial.successor != leader).filter(|trial| self.now < trial.until) {
+            failed.retain(|_, until| self.now < *until);
+            let pause = self.config.timing.election_timeout.saturating_mul(PAUSE_TIMEOUTS_MAX);
+            failed.insert(trial.successor, self.now + pause);
+        }
     }
 }
