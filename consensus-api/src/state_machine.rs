@@ -137,7 +137,7 @@ pub type TableWriter = Box<dyn FnOnce() -> Result<(), StoreError> + Send>;
 /// entries on its own thread.
 ///
 /// It gets the committed entries that are not known to be applied, in order and without runs of no-ops, and one of them. The
-/// state machine may have applied any number of them, or installed a snapshot. It returns `None` unless the reply is certain.
+/// state machine may have applied any number of them, or installed a snapshot. It returns `None` if the proposer must wait.
 pub type Lookahead = Box<dyn FnMut(&[SharedEntry], &Entry) -> Option<Bytes> + Send>;
 
 /// A deterministic state machine. Every replica applies the same entries in the same order, and must end in the same

@@ -328,7 +328,7 @@ impl<E: Engine> Driver<E> {
         }
     }
 
-    /// Gives the early replies that are certain, if the state machine's queue is full.
+    /// Gives the early replies that the lookahead has, if the state machine's queue is full.
     fn look_ahead(&mut self, now: MonoTime) {
         let is_full = self.shared.gauges.read(now).state_machine > WAIT_TARGET;
         if let Some(unapplied) = self.unapplied.as_mut().filter(|_| is_full) {

@@ -30,7 +30,7 @@ impl Unapplied {
         self.entries.drain(..self.entries.partition_point(|entry| entry.index <= through));
     }
 
-    /// Returns the entries of the wanted requests whose replies are certain, and those replies.
+    /// Returns the entries of the wanted requests to which the lookahead has replies, and those replies.
     pub(crate) fn replies(&mut self, is_wanted: impl Fn(RequestId) -> bool) -> (Vec<SharedEntry>, Vec<Bytes>) {
         let entries = &*self.entries.make_contiguous();
         let wanted = entries.iter().filter(|entry| entry.payload.request_id().is_some_and(&is_wanted));

@@ -65,6 +65,7 @@ mod sessions;
 mod state;
 mod tables;
 
+pub use apply::lookahead::UNCERTAIN_RENEWAL;
 pub use apply::machine::{KvMachine, applied_state, count_keys, read_applied};
 pub use auth::{AUTH_CHANGED_REPLY, AuthChange, AuthState, PasswordHash, ROOT_ROLE, User, batch_in};
 pub use error::KvError;

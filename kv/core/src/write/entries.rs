@@ -13,7 +13,7 @@ use kv_api::protocol::Consistency;
 use kv_api::{
     BATCH_RESULT_BYTES_MAX, BATCH_WRITTEN_BYTES_MAX, Batch, Command, Quantity, Replies, Reply, Request, SessionLimit,
 };
-use kv_machine::{AUTH_CHANGED_REPLY, AuthState};
+use kv_machine::{AUTH_CHANGED_REPLY, AuthState, UNCERTAIN_RENEWAL};
 use replica::proposer::{Proposer, Target, Write};
 use runtime::time::Instant;
 
@@ -91,17 +91,25 @@ impl Entries {
     }
 
     /// Proposes requests that `users` have authorized, and returns their outcomes in order.
-    pub(super) fn propose(
+    pub(super) async fn propose(
         self: &Arc<Self>,
         flow: u64,
         users: Arc<AuthState>,
         requests: Vec<Request>,
         deadline: Instant,
-    ) -> impl Future<Output = Vec<Proposed>> {
-        let takes_early_reply = takes_early_reply(&requests);
+    ) -> Vec<Proposed> {
+        let (class, takes_early_reply) = (class_of(&requests), takes_early_reply(&requests));
         let key = Terms { users, takes_early_reply, opens_session: takes_early_reply && opens_session(&requests) };
-        let class = class_of(&requests);
-        self.proposer.submit(self, Write { commands: requests, key, flow, class, deadline })
+        let renewals = takes_early_reply.then(|| (key.clone(), requests.clone()));
+        let mut outcomes = self.proposer.submit(self, Write { commands: requests, key, flow, class, deadline }).await;
+        if let Some((key, renewals)) = renewals {
+            let pairs = outcomes.iter_mut().zip(renewals).filter(|(outcome, _)| is_uncertain(outcome));
+            let (uncertain, commands): (Vec<_>, Vec<_>) = pairs.unzip();
+            let write = Write { commands, key: Terms { takes_early_reply: false, ..key }, flow, class, deadline };
+            let repeated = Box::pin(self.proposer.submit(self, write)).await;
+            uncertain.into_iter().zip(repeated).for_each(|(outcome, repeated)| *outcome = repeated);
+        }
+        outcomes
     }
 
     /// Returns the replies in the result of an entry, or `None` if the users have changed.
@@ -135,6 +143,10 @@ impl Entries {
             }
         })
     }
+}
+
+fn is_uncertain(outcome: &Proposed) -> bool {
+    matches!(outcome, Proposed::Done(Ok(reply)) if *reply == UNCERTAIN_RENEWAL)
 }
 
 fn exceeds_entry(outcome: &Proposed) -> bool {
@@ -197,9 +209,10 @@ impl Target for Entries {
             Ok(None) => return Ok(batch.requests.into_iter().map(|it| Proposed::UsersChanged(Box::new(it))).collect()),
             Err(error) => return fail_all(error),
         };
-        replies.iter().filter_map(Limit::of_reply).for_each(Limit::report);
+        let is_final = |reply: &&Reply| !terms.takes_early_reply || **reply != UNCERTAIN_RENEWAL;
+        replies.iter().filter(is_final).filter_map(Limit::of_reply).for_each(Limit::report);
         let mut outcomes = Vec::from_iter(replies.into_iter().map(|reply| Proposed::Done(Ok(reply))));
-        if outcomes.iter().skip(1).any(exceeds_entry) {
+        if !terms.takes_early_reply && outcomes.iter().skip(1).any(exceeds_entry) {
             self.repeat_excess(terms, batch, &mut outcomes, deadline).await;
         }
         Ok(outcomes)

@@ -6,5 +6,5 @@
 
 mod executor;
 mod fast_path;
-mod lookahead;
+pub(crate) mod lookahead;
 pub(crate) mod machine;

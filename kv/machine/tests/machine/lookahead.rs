@@ -5,8 +5,8 @@ use consensus_api::session::AgeBound;
 use consensus_api::{LogTime, SeededRandom, SharedEntry, StateMachine};
 use kv_machine::mvcc::{self, LeaseCommand, LeaseId, Op, Put};
 use kv_machine::{
-    AuthChange, AuthState, Batch, Command, Expect, Expiry, Grant, Replies, Reply, Request, SessionId, SessionTag, User,
-    UserRole,
+    AuthChange, AuthState, Batch, Command, Expect, Expiry, Grant, Replies, Reply, Request, SessionId, SessionTag,
+    UNCERTAIN_RENEWAL, User, UserRole,
 };
 
 use crate::test_kv::{TestKv, entry, payload, put};
@@ -62,7 +62,7 @@ impl Log {
             }
             4..7 => Command::open_session(1000 * ttl_s),
             7 => Command::CloseSession { session },
-            8 => Command::KeepAlive { session, ttl_ms: Some(1000 * ttl_s), acked_below: 0 },
+            8 | 29..32 => Command::KeepAlive { session, ttl_ms: Some(1000 * ttl_s), acked_below: 0 },
             9 => Command::KeepAlive { session, ttl_ms: None, acked_below: number },
             10..14 => of_user(LeaseCommand::Grant { lease, ttl_s }),
             14 => mvcc::Command::Lease(LeaseCommand::Revoke { lease }).into(),
@@ -71,7 +71,12 @@ impl Log {
                 mvcc::Command::Op(Op::Put(Put { key, value, lease, keeps_lease: false, returns_previous: false }))
                     .into()
             }
-            18..29 => Command::KeepAlive { session, ttl_ms: None, acked_below: 0 },
+            18 | 19 => {
+                let (key, value, lease) = ("own".into(), Some("v".into()), Some(lease));
+                let op = Op::Put(Put { key, value, lease, keeps_lease: false, returns_previous: false });
+                mvcc::Command::UserOp { user: USER, op }.into()
+            }
+            20..29 => Command::KeepAlive { session, ttl_ms: None, acked_below: 0 },
             _ => of_user(LeaseCommand::Renew { lease }),
         };
         users.encode_batch(&Batch { requests: vec![command.into()] }).unwrap()
@@ -85,11 +90,45 @@ fn without_revision(reply: &[u8]) -> Option<Reply> {
     })
 }
 
+#[test]
+fn an_uncertain_renewal_delays_no_other_renewal_and_harmless_requests_leave_a_renewal_certain() {
+    let mut kv = TestKv::new();
+    let user = User { id: USER, grants: vec![Grant::on_prefix(UserRole::Write, "own")], ..User::default() };
+    for change in [AuthChange::PutUser { name: "ada".into(), user }, AuthChange::SetEnabled(true)] {
+        kv.apply_next(payload(kv.reader().auth().encode_change(&change).unwrap()));
+    }
+    let users = kv.reader().auth();
+    let batch = |commands: Vec<Command>| {
+        users.encode_batch(&Batch { requests: commands.into_iter().map(Request::from).collect() }).unwrap()
+    };
+    let of_user = |command| Command::from(mvcc::Command::UserLease { user: USER, command });
+    let [kept, revoked] = [LeaseId(1), LeaseId(2)];
+    for lease in [kept, revoked] {
+        kv.run_bytes(batch(vec![of_user(LeaseCommand::Grant { lease, ttl_s: 5 })]));
+    }
+    let Reply::SessionOpened { session, .. } = kv.run_bytes(batch(vec![Command::open_session(5000)])) else { panic!() };
+    let (key, value, lease) = ("own".into(), Some("v".into()), Some(kept));
+    let op = Op::Put(Put { key, value, lease, keeps_lease: false, returns_previous: false });
+    let earlier =
+        vec![mvcc::Command::UserOp { user: USER, op }.into(), of_user(LeaseCommand::Revoke { lease: revoked })];
+    let mut renewals = Vec::from([kept, revoked].map(|lease| of_user(LeaseCommand::Renew { lease })));
+    renewals.extend([session, SessionId(9)].map(|session| Command::KeepAlive {
+        session,
+        ttl_ms: Some(5000),
+        acked_below: 0,
+    }));
+    let next = kv.applied_index().0 + 1;
+    let unapplied = [entry(next, payload(batch(earlier))), entry(next + 1, payload(batch(renewals)))];
+    let replies =
+        Replies::decode(&kv.machine.lookahead().unwrap()(&unapplied, &unapplied[1]).unwrap()).unwrap().replies;
+    assert_eq!(Vec::from_iter(replies.iter().map(|reply| *reply == UNCERTAIN_RENEWAL)), [false, true, false, true]);
+}
+
 /// The state is before, among or after the entries that are not reported as applied.
 #[test]
 fn a_reply_is_right_wherever_the_state_machine_is() {
     let (mut renewed_sessions, mut renewed_leases) = (0, 0);
-    for seed in 0..40 {
+    for seed in 0..200 {
         let mut random = SeededRandom::new(seed);
         let (log, mut kv) = (Log::of(&mut random), TestKv::new());
         let mut lookahead = kv.machine.lookahead().unwrap();

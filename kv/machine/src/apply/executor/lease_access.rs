@@ -1,7 +1,7 @@
 //! Decides whether a user may use a lease. [`for_user`](kv_api::mvcc::Command::for_user) states the rule.
 
-use kv_api::UserRole;
 use kv_api::mvcc::{LeaseId, Rejection};
+use kv_api::{KeySet, UserRole};
 
 use super::{ExecuteError, Executor};
 use crate::auth::AuthState;
@@ -29,13 +29,19 @@ pub(crate) fn may_use_leases(
     leases: &Leases,
     ids: impl IntoIterator<Item = LeaseId>,
 ) -> bool {
+    let Some(writable) = restricted_keys(users, user) else { return true };
+    let is_denied =
+        |id| leases.record(id).is_some_and(|record| record.user != Some(user) || leases.has_key_outside(id, &writable));
+    !ids.into_iter().any(is_denied)
+}
+
+/// Returns the keys that the user may write, or `None` if the user may write all keys and so use every lease.
+pub(crate) fn restricted_keys(users: &AuthState, user: u32) -> Option<KeySet<'_>> {
     if !users.is_enabled {
-        return true;
+        return None;
     }
     // A removed user may write no key.
     let record = users.users.values().find(|record| record.id == user);
     let writable = record.map(|record| users.keys_of(record, UserRole::Write)).unwrap_or_default();
-    let is_denied =
-        |id| leases.record(id).is_some_and(|record| record.user != Some(user) || leases.has_key_outside(id, &writable));
-    writable.covers(b"", None) || !ids.into_iter().any(is_denied)
+    (!writable.covers(b"", None)).then_some(writable)
 }

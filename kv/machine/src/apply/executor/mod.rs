@@ -22,7 +22,7 @@ use kv_api::{
 };
 use parking_lot::{Mutex, MutexGuard};
 
-pub(super) use self::lease_access::may_use_leases;
+pub(super) use self::lease_access::{may_use_leases, restricted_keys};
 use crate::auth::is_timed;
 use crate::error::KvError;
 use crate::mvcc::overlay::Overlay;
