@@ -39,6 +39,8 @@ pub(crate) enum Engine {
     Switch,
     /// No engine: the bug is in `kv-core`, whose own tests must find it.
     Core,
+    /// Whole nodes and their clients: a test of `service-simulator` must find the bug.
+    Nodes,
     /// The protocols of the engine kit, which `kit-simulator` runs.
     Plain,
     Mencius,
@@ -61,6 +63,7 @@ impl fmt::Display for Engine {
             Engine::QuepaxaRules => "QuePaxa, stepped by hand",
             Engine::Switch => "the engines in turn",
             Engine::Core => "the service core",
+            Engine::Nodes => "whole nodes",
             Engine::Plain => "plain Multi-Paxos",
             Engine::Mencius => "Mencius",
             Engine::Fast => "Fast Paxos",
@@ -78,8 +81,8 @@ pub(crate) enum FoundBy {
     ServiceSeeds,
     /// Random schedules of the service simulator, with the shipped node and clients.
     NodeSeeds,
-    /// A test of `testing/simulator/tests/scenarios`, for bugs that random schedules rarely trigger, or of `kv-core` or
-    /// `engine-quepaxa`.
+    /// A test of `testing/simulator/tests/scenarios`, for bugs that random schedules rarely trigger, or of `kv-core`,
+    /// `engine-quepaxa` or `service-simulator`.
     Scenario(String),
 }
 

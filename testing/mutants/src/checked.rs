@@ -65,6 +65,7 @@ fn test_folders<'a>(search: &Search<'a>) -> &'a [&'a str] {
     match (search.engine, search.by) {
         (Engine::Core, _) => &["kv/core/src"],
         (Engine::QuepaxaRules, _) => &["engine-quepaxa/tests"],
+        (Engine::Nodes, _) => &["testing/service-simulator/src", "testing/service-simulator/tests"],
         (_, By::NodeSeeds) => &["testing/service-simulator/src", "testing/linearizability/src"],
         (_, By::Scenario(_)) => &["testing/simulator/src", "testing/simulator/tests"],
         (_, By::Seeds | By::ServiceSeeds | By::Clients) => &["testing/simulator/src", "testing/linearizability/src"],

@@ -49,6 +49,8 @@ pub(crate) struct Programs {
     core_tests: Option<PathBuf>,
     /// The tests of `engine-quepaxa`, if a search needs them.
     quepaxa_tests: Option<PathBuf>,
+    /// The tests of `service-simulator`, if a search needs them.
+    node_tests: Option<PathBuf>,
     /// The service simulator, if a search needs it.
     service_simulator: Option<PathBuf>,
     /// The simulator with the protocols of the kit, if a search needs it.
@@ -122,6 +124,7 @@ impl Programs {
         let mut targets = vec!["--bin=simulator", "--test=scenarios"];
         targets.extend(needs(Engine::Core).then_some("--test=core_tests"));
         targets.extend(needs(Engine::QuepaxaRules).then_some("--test=quepaxa"));
+        targets.extend(needs(Engine::Nodes).then_some("--test=service"));
         targets.extend(searches.iter().any(|search| search.by == By::NodeSeeds).then_some("--bin=service-simulator"));
         targets.extend(searches.iter().any(|search| search.engine.is_of_kit()).then_some("--bin=kit-simulator"));
         let mut built = build_targets(copy, target, &targets)?;
@@ -133,6 +136,7 @@ impl Programs {
             scenarios,
             core_tests,
             quepaxa_tests,
+            node_tests: built.remove("service"),
             service_simulator: built.remove("service-simulator"),
             kit_simulator: built.remove("kit-simulator"),
             passed: Mutex::default(),
@@ -189,7 +193,7 @@ impl Programs {
             Engine::Mencius => "mencius",
             Engine::Fast => "fast",
             Engine::Pigpaxos => "pigpaxos",
-            engine @ (Engine::Core | Engine::QuepaxaRules) => {
+            engine @ (Engine::Core | Engine::Nodes | Engine::QuepaxaRules) => {
                 return Err(format!("the simulator has no seeds for {engine}; name a test in `found_by`").into());
             }
         };
@@ -212,6 +216,7 @@ impl Programs {
             Engine::QuepaxaRules => {
                 (self.quepaxa_tests.as_ref().ok_or("cargo has not built the tests of QuePaxa")?, "")
             }
+            Engine::Nodes => (self.node_tests.as_ref().ok_or("cargo has not built the tests of whole nodes")?, ""),
             Engine::Switch => (&self.scenarios, "switch::"),
             Engine::Plain | Engine::Mencius | Engine::Fast | Engine::Pigpaxos => {
                 return Err(format!("{engine} has no scenarios; use \"seeds\" in `found_by`").into());
