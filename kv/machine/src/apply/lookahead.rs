@@ -158,10 +158,11 @@ impl Changes {
         self.record(skips_numbers.map(|tag| Change::Session(tag.session)));
         match request.command {
             Command::CloseSession { session } => self.record([Change::Session(session)]),
-            Command::KeepAlive { session, ttl_ms, acked_below } => {
-                if acked_below >= place || ttl_ms.is_some_and(|ttl_ms| !self.keeps_ttl(session, ttl_ms, state)) {
-                    self.record([Change::Session(session)]);
-                }
+            Command::KeepAlive { session, acked_below, .. } if acked_below >= place => {
+                self.record([Change::Session(session)]);
+            }
+            Command::KeepAlive { session, ttl_ms: Some(ttl_ms), .. } if !self.keeps_ttl(session, ttl_ms, state) => {
+                self.record([Change::Session(session)]);
             }
             Command::Mvcc(command) => match *command {
                 mvcc::Command::Op(op) => self.examine_op(&op, None, state.users),

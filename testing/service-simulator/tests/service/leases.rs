@@ -111,7 +111,7 @@ async fn a_renewal_does_not_wait_for_a_slow_command(engine: &str) {
     for renewer in [0, 1] {
         let ((cluster, ids), ttl) = (start(engine).await, 2 * SECOND);
         let (session, channel) = (grant_both(&cluster, ids[renewer], ttl).await, etcd(&cluster, ids[renewer]).await);
-        let (closed, mut strays) =
+        let (closed, mut uncertain) =
             (http(&cluster, &[ids[renewer]]).open_session(ttl, TIMEOUT).await.unwrap(), Vec::new());
         closed.close(TIMEOUT).await.unwrap();
         let native = cluster.client().session_ttl(ttl).connect().await.unwrap();
@@ -128,7 +128,7 @@ async fn a_renewal_does_not_wait_for_a_slow_command(engine: &str) {
                 let lease = async { channel.start(Method::LeaseKeepAlive, &request, false).await?.message().await };
                 // These renewals share entries with the others, and their replies are uncertain.
                 let of_closed = closed.clone();
-                strays.push(spawn_local(async move {
+                uncertain.push(spawn_local(async move {
                     futures_util::future::join_all([(); 8].map(|()| of_closed.keep_alive(TIMEOUT))).await
                 }));
                 let (lease, renewed) = tokio::join!(lease, session.keep_alive(TIMEOUT));
@@ -140,8 +140,8 @@ async fn a_renewal_does_not_wait_for_a_slow_command(engine: &str) {
         let (put, sent_at) = tokio::join!(crate::put(&cluster, ids[2], "slow"), renewals);
         put.unwrap();
         assert_within(&lifetimes(&cluster, &session, sent_at).await, ttl, SECOND / 5);
-        for stray in strays {
-            let codes = stray.await.unwrap().into_iter().map(|outcome| outcome.unwrap_err().code());
+        for task in uncertain {
+            let codes = task.await.unwrap().into_iter().map(|outcome| outcome.unwrap_err().code());
             assert_eq!(Vec::from_iter(codes), [Some(ErrorCode::SessionExpired); 8]);
         }
         assert!(native.get("lock").await.unwrap().is_some());
