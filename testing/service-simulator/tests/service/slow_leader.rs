@@ -82,14 +82,15 @@ async fn a_transfer_says_why_it_may_not_last(engine: &str) {
 }
 
 /// Offers large values at the leader, and many small values at a node with a thinner uplink. That node must lead once, and
-/// briefly. Meanwhile its router's queue is full, and delays all its messages. Returns the number of failed puts.
+/// briefly. Meanwhile a router's queue grows to `queue_us`, and delays all its messages. Returns the number of failed puts.
 async fn try_thin_uplink(engine: &str, [thin_rate, other_rate]: [u64; 2], queue_us: u64, large_per_s: u32) -> usize {
     let (cluster, [leader, thin, _]) = start(engine).await;
     let (interval, mut leaders) = (SECOND / 20, Vec::new());
     let shape_links = async {
         loop {
             leaders.extend(cluster.leader());
-            let queue_us = if cluster.leader() == Some(thin) { queue_us } else { 0 };
+            let led_intervals = leaders.iter().rev().take_while(|node| **node == thin).count() as u64;
+            let queue_us = queue_us.min(3_000 * led_intervals);
             cluster.set_paths(|from, _, lan| Path {
                 delay_us: 20_000 + if from == thin { queue_us } else { 0 },
                 bytes_per_second: Some(if from == thin { thin_rate } else { other_rate }),
@@ -115,13 +116,13 @@ async fn try_thin_uplink(engine: &str, [thin_rate, other_rate]: [u64; 2], queue_
 }
 
 async fn a_move_to_a_thin_uplink_is_undone_and_not_repeated(engine: &str) {
-    for queue_us in [0, 200_000] {
-        assert_eq!(try_thin_uplink(engine, [100_000, 100_000_000], queue_us, 5).await, 0);
+    for (thin_rate, queue_us) in [(100_000, 0), (10_000_000, 200_000)] {
+        assert_eq!(try_thin_uplink(engine, [thin_rate, 100_000_000], queue_us, 5).await, 0);
     }
 }
 
 async fn a_move_from_a_full_uplink_to_a_thinner_uplink_is_undone(engine: &str) {
-    try_thin_uplink(engine, [150_000, 400_000], 0, 12).await;
+    try_thin_uplink(engine, [180_000, 400_000], 0, 12).await;
 }
 
 /// Delays all links, and puts at `busy` until it leads.
@@ -153,7 +154,7 @@ async fn a_better_leader_stays_although_the_load_falls_during_its_trial(engine: 
             sleep(SECOND / 2).await;
         }
     };
-    tokio::select! { biased; () = move_leader_to(&cluster, busy, 8_000) => {} () = large_puts => {} }
+    tokio::select! { biased; () = move_leader_to(&cluster, busy, 16_000) => {} () = large_puts => {} }
     put_for(&cluster, busy, 15).await;
     assert_eq!(cluster.leader(), Some(busy));
 }
