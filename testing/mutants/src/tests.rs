@@ -36,14 +36,16 @@ fn every_search_of_random_schedules_has_a_stored_seed() {
 /// This test finds a renamed test without the build of the mutants.
 #[test]
 fn every_test_that_a_mutant_names_exists() {
-    let folders = ["testing/simulator/tests/scenarios", "engine-quepaxa/tests", "kv/core/src"];
+    let folders =
+        ["testing/simulator/tests/scenarios", "testing/service-simulator/tests", "engine-quepaxa/tests", "kv/core/src"];
     let files = folders.iter().flat_map(|folder| WalkDir::new(here().join("../..").join(folder)));
     let paths = files.map(|file| file.unwrap().into_path()).filter(|path| path.extension() == Some("rs".as_ref()));
     let source: String = paths.map(|path| fs::read_to_string(path).unwrap()).collect();
     for mutant in catalogue::read(&here().join("catalogue")).unwrap() {
         for found_by in mutant.found_by.values() {
             let FoundBy::Scenario(path) = found_by else { continue };
-            let name = path.rsplit("::").next().unwrap();
+            // A test of whole nodes is a function, followed by its engine.
+            let name = path.rsplit("::").find(|part| !["raft", "paxos", "quepaxa"].contains(part)).unwrap();
             let exists = ['(', '<'].iter().any(|next| source.contains(&format!("fn {name}{next}")));
             assert!(exists, "mutant {}: no test is named {name}; correct `found_by`", mutant.name);
         }
