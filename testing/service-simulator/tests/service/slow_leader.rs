@@ -82,10 +82,16 @@ async fn a_transfer_says_why_it_may_not_last(engine: &str) {
 }
 
 /// Offers large values at the leader, and many small values at a node with a thinner uplink. That node must lead once, and
-/// briefly. Meanwhile a router's queue grows to `queue_us`, and delays all its messages. Returns the number of failed puts.
-async fn try_thin_uplink(engine: &str, [thin_rate, other_rate]: [u64; 2], queue_us: u64, large_per_s: u32) -> usize {
+/// briefly. Meanwhile a router's queue grows to `queue_us`, and delays all its messages. Returns the numbers of failed puts and
+/// of new leaderships.
+async fn try_thin_uplink(
+    engine: &str,
+    [thin_rate, other_rate]: [u64; 2],
+    queue_us: u64,
+    large_per_s: u32,
+) -> (usize, u64) {
     let (cluster, [leader, thin, _]) = start(engine).await;
-    let (interval, mut leaders) = (SECOND / 20, Vec::new());
+    let (before, interval, mut leaders) = (leaderships(&cluster), SECOND / 20, Vec::new());
     let shape_links = async {
         loop {
             leaders.extend(cluster.leader());
@@ -112,12 +118,13 @@ async fn try_thin_uplink(engine: &str, [thin_rate, other_rate]: [u64; 2], queue_
     let terms = Vec::from_iter(leaders.chunk_by(NodeId::eq).map(|term| (term[0], interval * term.len() as u32)));
     let of_thin = Vec::from_iter(terms.iter().filter(|(node, _)| *node == thin));
     assert!(matches!(of_thin[..], [(_, time)] if *time < 4 * SECOND), "{terms:?} with a queue of {queue_us} µs");
-    large + small
+    assert_eq!(cluster.leader(), Some(leader));
+    (large + small, leaderships(&cluster) - before)
 }
 
 async fn a_move_to_a_thin_uplink_is_undone_and_not_repeated(engine: &str) {
     for (thin_rate, queue_us) in [(100_000, 0), (10_000_000, 200_000)] {
-        assert_eq!(try_thin_uplink(engine, [thin_rate, 100_000_000], queue_us, 5).await, 0);
+        assert_eq!(try_thin_uplink(engine, [thin_rate, 100_000_000], queue_us, 5).await, (0, 2));
     }
 }
 
