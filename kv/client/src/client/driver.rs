@@ -58,6 +58,8 @@ pub(super) struct Driver {
     dialer: Arc<Dialer>,
     pub(super) submissions: Arc<Submissions>,
     addresses: Addresses,
+    /// The address of the last link, if it may be a load balancer.
+    balancer: Option<String>,
     /// Whether the client dials the leader and other members, and not only the endpoints that it was given.
     follows_leader: bool,
     tracker: RequestTracker<Caller>,
@@ -108,6 +110,7 @@ impl Driver {
             dialer,
             submissions: Arc::default(),
             addresses: Addresses::new(endpoints, seed),
+            balancer: None,
             follows_leader,
             tracker,
             active: None,

@@ -18,6 +18,7 @@ mod leader_loss;
 mod link;
 mod liveness;
 mod request_tracker;
+mod route;
 mod scan;
 mod session;
 mod stream_end;

@@ -3,8 +3,9 @@
 use futures_util::future::try_join_all;
 use kv_client::http::WatchRequest;
 use kv_client::{ClientError, WriteOptions};
-use runtime::time::timeout;
-use service_simulator::{Cluster, Costs};
+use runtime::time::{sleep, timeout};
+use service_simulator::tcp::BALANCER;
+use service_simulator::{Cluster, Costs, Port};
 
 use crate::{SECOND, TIMEOUT, http, leader_first, start};
 
@@ -31,6 +32,31 @@ async fn watches_leave_a_node_that_is_cut_off(engine: &str) {
 }
 
 with_each_engine!(watches_leave_a_node_that_is_cut_off);
+
+#[test]
+fn unreachable_members_do_not_delay_a_client_behind_a_balancer() {
+    runtime::simulation::run(1, async {
+        let cluster = Cluster::of("raft", 7).await.unwrap();
+        let (mut host, network) = (cluster.tcp.host("outside"), cluster.tcp.clone());
+        host.is_outside = true;
+        let builder = cluster.client().endpoints([Port::Native.at(BALANCER)]);
+        let reconnects = async move {
+            let client = builder.connect().await.unwrap();
+            let mut watch = client.watch("w", None).await.unwrap();
+            for _ in 0..3 {
+                sleep(6 * SECOND).await;
+                client.put("k", "v").await.unwrap();
+                network.reset_connections();
+                let resumed = async {
+                    client.put("w", "v").await.unwrap();
+                    watch.next().await.unwrap().unwrap()
+                };
+                timeout(SECOND / 5, resumed).await.unwrap();
+            }
+        };
+        host.start_process(1).spawn(reconnects).await.unwrap();
+    });
+}
 
 #[test]
 fn an_unread_watch_delays_no_other_watch_of_its_connection_and_loses_nothing() {

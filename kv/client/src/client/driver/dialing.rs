@@ -7,19 +7,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::ClusterId;
-use futures_util::FutureExt;
 use runtime::task::AbortOnDrop;
 use runtime::time::Instant;
 
 use super::Driver;
 use crate::backoff::Backoff;
-use crate::client::dial::{DialError, Dialed, Dialer};
+use crate::client::dial::{DialError, Dialed};
 use crate::client::distances::Move;
 use crate::client::error::ClientError;
 use crate::client::link::Link;
+use crate::client::route::{Outcome, Route};
 use crate::error::without_advice;
-use crate::staggered::first_success;
 use crate::wire::{HelloError, HelloRejection, Leader, Purpose, Welcome};
 
 /// The delay after all endpoints have failed.
@@ -29,9 +27,6 @@ const LEADER_REDIAL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a node is used before the client may leave it as unhealthy. The delay grows with each unhealthy node in a
 /// row, so that the client does not cycle through nodes that all fail.
 const SWITCH_BACKOFF: Backoff = Backoff { min: Duration::from_millis(250), max: Duration::from_secs(4) };
-/// The head start of the other addresses over an endpoint that may be a load balancer. It grows while that endpoint leads
-/// back to the same node, because it may only be another name of a node that is nearer than the others.
-const BALANCER_BACKOFF: Backoff = Backoff { min: Duration::from_millis(50), max: Duration::from_secs(2) };
 /// A client without requests and watches postpones a new connection by at least the time that most elections take, and by a
 /// random part of the spread.
 const IDLE_DELAY_MIN_MS: u64 = 100;
@@ -70,9 +65,6 @@ impl Reason {
     }
 }
 
-/// The address that an attempt ended at, and the outcome there.
-type Outcome = (String, Result<Dialed, DialError>);
-
 /// An attempt to connect. Dropping it cancels the attempt.
 pub(super) struct Attempt {
     reason: Reason,
@@ -83,18 +75,6 @@ pub(super) struct Attempt {
 pub(super) async fn finished(attempt: &mut Option<Attempt>) -> Outcome {
     let Some(running) = attempt else { return std::future::pending().await };
     (&mut running.task).await.unwrap_or_else(|error| (String::new(), Err(DialError::Unreachable(error.to_string()))))
-}
-
-/// Dials each group of addresses once the previous group has failed, or has had `delay`.
-async fn dial_in_turn(
-    dialer: Arc<Dialer>,
-    groups: Vec<Vec<String>>,
-    cluster: Option<ClusterId>,
-    delay: Duration,
-) -> Outcome {
-    let split = |outcome: Outcome| if outcome.1.is_ok() { Ok(outcome) } else { Err(Box::new(outcome)) };
-    let attempts = groups.iter().map(|group| dialer.dial(group, cluster, Purpose::Requests).map(split)).collect();
-    first_success(attempts, delay).await.map_or_else(|mut failures| *failures.remove(0).1, |(_, outcome)| outcome)
 }
 
 impl Driver {
@@ -207,29 +187,22 @@ impl Driver {
         if now < due {
             return Some(due);
         }
-        let ((groups, delay), dialer, cluster) = (self.groups(&reason), self.dialer.clone(), self.cluster);
-        tracing::debug!(?reason, addresses = ?groups, "connecting");
-        let task = runtime::spawn(dial_in_turn(dialer, groups, cluster, delay)).abort_on_drop();
+        let (route, dialer, cluster) = (self.route(&reason), self.dialer.clone(), self.cluster);
+        tracing::debug!(?reason, ?route, "connecting");
+        let task = runtime::spawn(async move { route.dial(&dialer, cluster, Purpose::Requests).await }).abort_on_drop();
         self.first_id_after_dial = self.tracker.next_id();
         self.tracker.hold_retries((reason == Reason::Refusing).then_some(now));
         self.attempt = Some(Attempt { reason, task });
         None
     }
 
-    /// Returns the arguments of [`dial_in_turn`].
-    fn groups(&mut self, reason: &Reason) -> (Vec<Vec<String>>, Duration) {
+    fn route(&mut self, reason: &Reason) -> Route {
         if let Reason::Nearer(addresses) = reason {
-            // The nearest node responds first.
-            return (addresses.iter().map(|address| vec![address.clone()]).collect(), Duration::ZERO);
+            return Route::to_nearest(addresses);
         }
-        let addresses = self.addresses(reason);
-        // An endpoint that is no member's address may be a load balancer, and the only way to the other nodes.
-        let balancer = self.active.as_ref().filter(|active| {
-            let is_tried = matches!(reason, Reason::Leader(_)) || addresses.contains(&active.address);
-            !is_tried && active.may_be_balanced()
-        });
-        let delay = BALANCER_BACKOFF.delay(balancer.map_or(0, Link::excess_returns), self.random.next_u64());
-        (Vec::from_iter([addresses].into_iter().chain(balancer.map(|link| vec![link.address.clone()]))), delay)
+        let balancer = self.balancer.clone().filter(|_| !matches!(reason, Reason::Leader(_)));
+        let returns = self.active.as_ref().map_or(0, Link::excess_returns);
+        Route::new(self.addresses(reason), balancer, returns, self.random.next_u64())
     }
 
     /// Returns the addresses of an attempt, in the order of preference. There is at least one.
@@ -343,6 +316,7 @@ impl Driver {
             }
             self.drain(before, now);
         }
+        self.balancer = link.may_be_balanced().then(|| link.address.clone());
         self.failures = 0;
         self.cluster = Some(link.welcome.cluster);
         self.leader_due = now + if is_to_leader { LEADER_REDIAL_INTERVAL } else { Duration::ZERO };

@@ -13,6 +13,7 @@ use std::time::Duration;
 use consensus_api::ClusterId;
 use kv_api::wire::shared_watches::{WatchCommand, WatchMessage};
 use kv_api::wire::{FrameError, FrameReader, Purpose, WatchEvent, WatchRequest, append_frame};
+use parking_lot::Mutex;
 use runtime::time::{Instant, sleep, sleep_until};
 use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::sync::{mpsc, watch};
@@ -21,6 +22,7 @@ use crate::client::dial::{DialError, Dialed, Dialer, Stream, describe};
 use crate::client::driver::DriverStatus;
 use crate::client::leader_loss::LeaderLoss;
 use crate::client::request_tracker::RETRY_BACKOFF;
+use crate::client::route::Route;
 use crate::client::stream_end::StreamEnd;
 use crate::silence::Probe;
 
@@ -48,30 +50,34 @@ pub(super) struct Nodes {
     pub(super) status: watch::Receiver<DriverStatus>,
     pub(super) cluster: ClusterId,
     pub(super) next: AtomicU64,
+    /// The address of the last connection, if it may be a load balancer.
+    pub(super) balancer: Mutex<Option<String>>,
 }
 
 impl Nodes {
-    async fn dial(&self) -> Result<Dialed, DialError> {
+    /// Dials the next node, after this many attempts that have not led to a working node.
+    async fn dial(&self, failures: u32) -> Result<Dialed, DialError> {
         let mut addresses = self.status.borrow().addresses.to_vec();
         addresses.sort();
         let first = self.next.load(Ordering::Relaxed) % addresses.len().max(1) as u64;
         addresses.rotate_left(first as usize);
-        let (reached, outcome) = self.dialer.dial(&addresses, Some(self.cluster), Purpose::Watch).await;
+        let route = Route::new(addresses.clone(), self.balancer.lock().clone(), failures, runtime::random());
+        let (reached, outcome) = route.dial(&self.dialer, Some(self.cluster), Purpose::Watch).await;
         let skipped = addresses.iter().position(|address| *address == reached).unwrap_or(0);
         self.next.fetch_add(skipped as u64 + 1, Ordering::Relaxed);
-        outcome
+        outcome.inspect(|(_, welcome)| *self.balancer.lock() = (!welcome.members.contains(&reached)).then_some(reached))
     }
 
-    async fn dial_at(&self, due: Option<Instant>) -> Option<Dialed> {
+    async fn dial_at(&self, due: Option<Instant>, failures: u32) -> Option<Dialed> {
         let Some(due) = due else { return pending().await };
         sleep_until(due).await;
-        self.dial().await.ok()
+        self.dial(failures).await.ok()
     }
 }
 
 /// Keeps a connection until the task is cancelled.
 pub(super) async fn run(nodes: Nodes, mut outgoing: mpsc::UnboundedReceiver<Outgoing>) {
-    let (mut failures, mut dialed) = (0_u32, nodes.dial().await);
+    let (mut failures, mut dialed) = (0_u32, nodes.dial(0).await);
     loop {
         let (since, mut subscribers) = (Instant::now(), BTreeMap::new());
         let outcome = match dialed {
@@ -85,7 +91,7 @@ pub(super) async fn run(nodes: Nodes, mut outgoing: mpsc::UnboundedReceiver<Outg
             Ok(better) => Ok(better),
             Err(_) => {
                 sleep(RETRY_BACKOFF.delay(failures, runtime::random())).await;
-                nodes.dial().await
+                nodes.dial(failures).await
             }
         };
     }
@@ -148,11 +154,11 @@ impl<'a> Connection<'a> {
         failures: u32,
     ) -> Result<Dialed, StreamEnd> {
         let (mut check, since) = (Box::pin(sleep(QUIET_MAX)), Instant::now());
-        let (mut search_due, mut search) = (None, Box::pin(nodes.dial_at(None)));
+        let (mut search_due, mut search) = (None, Box::pin(nodes.dial_at(None, 0)));
         loop {
             if search_due != self.leader_loss.search_due() {
                 search_due = self.leader_loss.search_due();
-                search.set(nodes.dial_at(search_due));
+                search.set(nodes.dial_at(search_due, self.leader_loss.failed_searches()));
             }
             tokio::select! {
                 biased;
