@@ -15,7 +15,7 @@ use consensus_api::{ClusterId, EngineName, Lane};
 use serde::{Deserialize, Serialize};
 
 /// The version of the handshake, the frames and the messages in them. Nodes with different versions do not connect.
-pub const PROTOCOL_VERSION: u8 = 19;
+pub const PROTOCOL_VERSION: u8 = 20;
 pub(crate) const HEADER_BYTES: usize = 32;
 /// The first bytes of every frame and hello.
 pub(crate) const MAGIC: [u8; 2] = *b"Qr";

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use consensus_api::{Ballot, LogIndex, LogTime, MonoTime, NodeId};
+use consensus_api::{Ballot, Data, LogIndex, LogTime, MonoTime, NodeId};
 use serde::{Deserialize, Serialize};
 
 /// A probe or its response.
@@ -30,6 +30,13 @@ pub enum Probe {
         /// What the successor must achieve.
         baseline: Baseline,
     },
+    /// Asks a voter to send padding, so that the leader can tell whether its uplink would carry the load.
+    PaddingRequest {
+        /// The size of the padding.
+        bytes: usize,
+    },
+    /// Responds to [`Probe::PaddingRequest`].
+    Padding(Data),
 }
 
 /// What a leader on trial is compared with.

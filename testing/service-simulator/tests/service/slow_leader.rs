@@ -81,9 +81,33 @@ async fn a_transfer_says_why_it_may_not_last(engine: &str) {
     assert!(transfer(second).await.starts_with(&format!("node {third} has a higher priority")));
 }
 
-/// Offers large values at the leader, and many small values at a node with a thinner uplink. That node must lead once, and
-/// briefly. Meanwhile a router's queue grows to `queue_us`, and delays all its messages. Returns the numbers of failed puts and
-/// of new leaderships.
+/// Offers large values at the leader, and many small values at another node. Returns the number of failed puts.
+async fn offer_unequal_loads(cluster: &Cluster, [leader, other]: [NodeId; 2], large_per_s: u32) -> usize {
+    let offer = async |node, per_s: u32, bytes| {
+        let client = http(cluster, &[node]);
+        let fails = async |number| {
+            sleep(SECOND * number / per_s).await;
+            usize::from(client.put(b"k", vec![0; bytes].into(), WriteOptions::default()).await.is_err())
+        };
+        futures_util::future::join_all((0..45 * per_s).map(&fails)).await.into_iter().sum::<usize>()
+    };
+    let (large, small) = futures_util::future::join(offer(leader, large_per_s, 40_000), offer(other, 20, 1)).await;
+    large + small
+}
+
+async fn a_voter_with_a_thin_uplink_does_not_lead(engine: &str) {
+    for thin_rate in [20_000, 100_000] {
+        let (cluster, [leader, thin, _]) = start(engine).await;
+        let before = leaderships(&cluster);
+        let rate = |from| (from == thin).then_some(thin_rate);
+        cluster.set_paths(|from, _, lan| Path { delay_us: 20_000, bytes_per_second: rate(from), ..lan });
+        let failed = offer_unequal_loads(&cluster, [leader, thin], 5).await;
+        assert_eq!((failed, leaderships(&cluster)), (0, before), "with {thin_rate} bytes per second");
+    }
+}
+
+/// The uplink of the node with the small values is thin only while that node leads. It must lead once, and briefly. Meanwhile a
+/// router's queue grows to `queue_us`, and delays all its messages. Returns the numbers of failed puts and of new leaderships.
 async fn try_thin_uplink(
     engine: &str,
     [thin_rate, other_rate]: [u64; 2],
@@ -99,27 +123,23 @@ async fn try_thin_uplink(
             let queue_us = queue_us.min(3_000 * led_intervals);
             cluster.set_paths(|from, _, lan| Path {
                 delay_us: 20_000 + if from == thin { queue_us } else { 0 },
-                bytes_per_second: Some(if from == thin { thin_rate } else { other_rate }),
+                bytes_per_second: if from == thin {
+                    (led_intervals > 0).then_some(thin_rate)
+                } else {
+                    Some(other_rate)
+                },
                 ..lan
             });
             sleep(interval).await;
         }
     };
-    let offer = async |node, per_s: u32, bytes| {
-        let client = http(&cluster, &[node]);
-        let fails = async |number| {
-            sleep(SECOND * number / per_s).await;
-            usize::from(client.put(b"k", vec![0; bytes].into(), WriteOptions::default()).await.is_err())
-        };
-        futures_util::future::join_all((0..45 * per_s).map(&fails)).await.into_iter().sum::<usize>()
-    };
-    let load = futures_util::future::join(offer(leader, large_per_s, 40_000), offer(thin, 20, 1));
-    let (large, small) = tokio::select! { biased; _ = shape_links => unreachable!(), failed = load => failed };
+    let load = offer_unequal_loads(&cluster, [leader, thin], large_per_s);
+    let failed = tokio::select! { biased; _ = shape_links => unreachable!(), failed = load => failed };
     let terms = Vec::from_iter(leaders.chunk_by(NodeId::eq).map(|term| (term[0], interval * term.len() as u32)));
     let of_thin = Vec::from_iter(terms.iter().filter(|(node, _)| *node == thin));
     assert!(matches!(of_thin[..], [(_, time)] if *time < 4 * SECOND), "{terms:?} with a queue of {queue_us} µs");
     assert_eq!(cluster.leader(), Some(leader));
-    (large + small, leaderships(&cluster) - before)
+    (failed, leaderships(&cluster) - before)
 }
 
 async fn a_move_to_a_thin_uplink_is_undone_and_not_repeated(engine: &str) {
@@ -230,6 +250,7 @@ async fn each_node_of_a_ring_serves_or_refuses_at_once(engine: &str) {
 }
 
 with_each_engine!(
+    a_voter_with_a_thin_uplink_does_not_lead,
     a_move_to_a_thin_uplink_is_undone_and_not_repeated,
     a_move_from_a_full_uplink_to_a_thinner_uplink_is_undone,
     a_voter_that_loses_its_quorum_on_trial_is_not_chosen_again,

@@ -29,6 +29,7 @@ mod stalled_applier;
 mod stalled_disk;
 mod transfer;
 mod trial;
+mod uplink;
 
 use consensus_api::{NodeId, Protocol, ProtocolInput};
 

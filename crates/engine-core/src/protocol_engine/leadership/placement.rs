@@ -26,7 +26,7 @@ use crate::detector::LATENCY_SAMPLES;
 use crate::probe::Backoff;
 
 /// The leader's checks per election timeout. Each follows a heartbeat, so they need no timer.
-const CHECKS_PER_TIMEOUT: u32 = 4;
+pub(super) const CHECKS_PER_TIMEOUT: u32 = 4;
 /// The number of checks for which a voter must be a candidate: ten election timeouts, which outlast a burst of load.
 const WAIT_CHECKS: u32 = 10 * CHECKS_PER_TIMEOUT;
 /// A check counts this many times while the leader is much slower than the candidate.
@@ -178,6 +178,9 @@ impl<P: Protocol> ProtocolEngine<P> {
         let own = self.score_of(me, members);
         let commit_time = own.map_or(Duration::ZERO, |own| own.commit);
         let until = self.now + peer.round_trip().max(commit_time).saturating_mul(TRANSFER_ROUND_TRIPS);
+        if reason == Reason::Latency && !self.test_uplink(best) {
+            return None;
+        }
         self.placement.series[reason as usize].record_transfer(self.now, timeout);
         self.placement.candidates.clear();
         if let (Reason::Latency, Some(own), Some(other)) = (reason, own, self.score_of(best, members)) {

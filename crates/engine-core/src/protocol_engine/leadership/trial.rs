@@ -1,9 +1,9 @@
 //! Undoes a move to a [faster leader](super::placement) that has turned out to be slower.
 //!
-//! A score knows round trips, but no bandwidth. A voter with a thin uplink therefore looks good until it has to send all
-//! entries. So its predecessor announces a [`Baseline`], and it returns the leadership if its latency or its goodput is clearly
-//! worse. A full uplink may also cost it its quorum first. So **a voter fails if another node leads before the trial has ended**,
-//! and then no voter chooses it again for a long time.
+//! A score knows only round trips, and the test of a voter's [uplink](super::uplink) is short. A voter may therefore look good
+//! until it has to send all entries. So its predecessor announces a [`Baseline`], and it returns the leadership if its
+//! latency or its goodput is clearly worse. A full uplink may also cost it its quorum first. So **a voter fails if another node
+//! leads before the trial has ended**, and then no voter chooses it again for a long time.
 //!
 //! The baseline is fixed before the move. A full uplink also lengthens the round trips, so a later score would excuse it.
 
@@ -15,6 +15,7 @@ use consensus_api::{EngineStatus, LogIndex, Membership, MonoTime, NodeId, Protoc
 use super::placement::{BetterLeader, PAUSE_TIMEOUTS_MAX, is_clear_gain};
 use super::rank::CLEARLY_SLOWER;
 use super::score::Score;
+use super::uplink::UplinkTest;
 use crate::ProtocolEngine;
 use crate::probe::{Baseline, Probe};
 
@@ -32,6 +33,8 @@ pub(crate) struct Trials {
     failed: BTreeMap<NodeId, MonoTime>,
     /// This leader's commits, while a trial runs or may begin.
     pub(crate) commits: Option<Commits>,
+    /// The test that precedes the next trial.
+    pub(super) uplink: Option<UplinkTest>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -87,6 +90,10 @@ impl Commits {
         (self.samples.len() == SAMPLES).then(|| self.samples.iter().map(|sample| sample.bytes).sum())
     }
 
+    pub(super) fn bytes_per_check(&self) -> usize {
+        self.samples.iter().map(|sample| sample.bytes).sum::<usize>() / self.samples.len().max(1)
+    }
+
     /// Two leaders with full uplinks have the same latency, because the proposers keep their queues equally short. So a leader
     /// whose commits wait is also worse if it writes less than half as much.
     fn are_worse_than(&self, baseline: &Baseline) -> bool {
@@ -108,6 +115,9 @@ impl<P: Protocol> ProtocolEngine<P> {
     /// leader has failed its trial.
     pub(super) fn observe_trial(&mut self, status: &EngineStatus) -> Option<BetterLeader> {
         self.trials.current.take_if(|trial| self.now >= trial.until);
+        if let Some(test) = self.trials.uplink.take_if(|test| test.has_failed(self.now)) {
+            self.bar(test.voter);
+        }
         let own = self.trials.current.filter(|trial| trial.successor == self.config.node);
         if own.is_none() && self.placement.candidates().next().is_none() {
             self.trials.commits = None;
@@ -148,11 +158,16 @@ impl<P: Protocol> ProtocolEngine<P> {
 
     /// Fails the current trial if this new leader is not its successor.
     pub(crate) fn judge_trial(&mut self, leader: NodeId) {
-        let Trials { current, failed, .. } = &mut self.trials;
-        if let Some(trial) = current.take_if(|trial| trial.successor != leader).filter(|trial| self.now < trial.until) {
-            failed.retain(|_, until| self.now < *until);
-            let pause = self.config.timing.election_timeout.saturating_mul(PAUSE_TIMEOUTS_MAX);
-            failed.insert(trial.successor, self.now + pause);
+        self.trials.uplink = None;
+        let ended = self.trials.current.take_if(|trial| trial.successor != leader);
+        if let Some(trial) = ended.filter(|trial| self.now < trial.until) {
+            self.bar(trial.successor);
         }
+    }
+
+    fn bar(&mut self, voter: NodeId) {
+        let pause = self.config.timing.election_timeout.saturating_mul(PAUSE_TIMEOUTS_MAX);
+        self.trials.failed.retain(|_, until| self.now < *until);
+        self.trials.failed.insert(voter, self.now + pause);
     }
 }
