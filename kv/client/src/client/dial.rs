@@ -213,8 +213,13 @@ impl Dialer {
     }
 }
 
-/// Returns the first success with its position. If all attempts fail, returns the first failure of TLS, which says more than
-/// the others, or else the first failure.
+/// Returns the first failure of TLS, which says more than the others, or else the first failure.
+pub(super) fn most_telling<T: Default>(failures: impl IntoIterator<Item = (T, DialError)>) -> (T, DialError) {
+    let failure = failures.into_iter().min_by_key(|(_, error)| !matches!(error, DialError::Tls(_)));
+    failure.unwrap_or_else(|| (T::default(), DialError::Unreachable("there is no address".to_owned())))
+}
+
+/// Returns the first success with its position, or else the [most telling](most_telling) failure.
 async fn first_success(
     attempts: Vec<impl Future<Output = Result<Connected, DialError>>>,
     delay: Duration,
@@ -223,8 +228,7 @@ async fn first_success(
         Ok((position, connected)) => return (position, Ok(connected)),
         Err(failures) => failures,
     };
-    let failure = failures.into_iter().min_by_key(|(_, error)| !matches!(error, DialError::Tls(_)));
-    let (position, error) = failure.unwrap_or_else(|| (0, DialError::Unreachable("there is no address".to_owned())));
+    let (position, error) = most_telling(failures);
     (position, Err(error))
 }
 

@@ -46,6 +46,8 @@ pub(super) struct DriverStatus {
     pub(super) connection: Option<ClusterId>,
     /// The endpoints and the known members.
     pub(super) addresses: Arc<[String]>,
+    /// The address of the last link, if it may be a load balancer.
+    pub(super) balancer: Option<String>,
     /// The open session.
     pub(super) session: Option<SessionId>,
     /// Why the last attempt to connect failed. The next success clears it.
@@ -58,8 +60,6 @@ pub(super) struct Driver {
     dialer: Arc<Dialer>,
     pub(super) submissions: Arc<Submissions>,
     addresses: Addresses,
-    /// The address of the last link, if it may be a load balancer.
-    balancer: Option<String>,
     /// Whether the client dials the leader and other members, and not only the endpoints that it was given.
     follows_leader: bool,
     tracker: RequestTracker<Caller>,
@@ -110,7 +110,6 @@ impl Driver {
             dialer,
             submissions: Arc::default(),
             addresses: Addresses::new(endpoints, seed),
-            balancer: None,
             follows_leader,
             tracker,
             active: None,

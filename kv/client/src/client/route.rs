@@ -8,7 +8,7 @@ use std::time::Duration;
 use consensus_api::ClusterId;
 use futures_util::FutureExt;
 
-use super::dial::{DialError, Dialed, Dialer};
+use super::dial::{DialError, Dialed, Dialer, most_telling};
 use crate::backoff::Backoff;
 use crate::staggered::first_success;
 use crate::wire::Purpose;
@@ -29,9 +29,10 @@ pub(super) struct Route {
 
 impl Route {
     /// Tries `addresses` in order, and beside them the balancer, which has led back to a failing node `returns` times.
-    pub(super) fn new(addresses: Vec<String>, balancer: Option<String>, returns: u32, random: u64) -> Route {
-        let balancer = balancer.filter(|balancer| addresses.first() != Some(balancer)).map(|balancer| vec![balancer]);
-        let groups = std::iter::once(addresses).chain(balancer).collect();
+    pub(super) fn new(mut addresses: Vec<String>, balancer: Option<String>, returns: u32, random: u64) -> Route {
+        let balancer = balancer.filter(|balancer| addresses.first() != Some(balancer));
+        addresses.retain(|address| Some(address) != balancer.as_ref());
+        let groups = std::iter::once(addresses).chain(balancer.map(|balancer| vec![balancer])).collect();
         Route { groups, head_start: BALANCER_BACKOFF.delay(returns, random) }
     }
 
@@ -40,10 +41,19 @@ impl Route {
         Route { groups: addresses.iter().map(|address| vec![address.clone()]).collect(), head_start: Duration::ZERO }
     }
 
+    /// Returns the first connection or rejection. Another node would only check a wrong password again.
     pub(super) async fn dial(&self, dialer: &Dialer, cluster: Option<ClusterId>, purpose: Purpose) -> Outcome {
-        let split = |outcome: Outcome| if outcome.1.is_ok() { Ok(outcome) } else { Err(Box::new(outcome)) };
+        let split = |outcome: Outcome| match outcome {
+            (address, Err(error)) if !error.is_permanent() => Err((address, error)),
+            decided => Ok(decided),
+        };
         let attempts = self.groups.iter().map(|group| dialer.dial(group, cluster, purpose).map(split)).collect();
-        let first = first_success(attempts, self.head_start).await;
-        first.map_or_else(|mut failures| *failures.remove(0).1, |(_, outcome)| outcome)
+        match first_success(attempts, self.head_start).await {
+            Ok((_, outcome)) => outcome,
+            Err(failures) => {
+                let (address, error) = most_telling(failures.into_iter().map(|(_, failure)| failure));
+                (address, Err(error))
+            }
+        }
     }
 }

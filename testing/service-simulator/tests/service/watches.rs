@@ -42,7 +42,7 @@ fn unreachable_members_do_not_delay_a_client_behind_a_balancer() {
         let builder = cluster.client().endpoints([Port::Native.at(BALANCER)]);
         let reconnects = async move {
             let client = builder.connect().await.unwrap();
-            let mut watch = client.watch("w", None).await.unwrap();
+            let mut watch = timeout(SECOND / 10, client.watch("w", None)).await.unwrap().unwrap();
             for _ in 0..3 {
                 sleep(6 * SECOND).await;
                 client.put("k", "v").await.unwrap();

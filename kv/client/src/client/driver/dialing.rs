@@ -200,7 +200,7 @@ impl Driver {
         if let Reason::Nearer(addresses) = reason {
             return Route::to_nearest(addresses);
         }
-        let balancer = self.balancer.clone().filter(|_| !matches!(reason, Reason::Leader(_)));
+        let balancer = self.status.borrow().balancer.clone().filter(|_| !matches!(reason, Reason::Leader(_)));
         let returns = self.active.as_ref().map_or(0, Link::excess_returns);
         Route::new(self.addresses(reason), balancer, returns, self.random.next_u64())
     }
@@ -316,7 +316,6 @@ impl Driver {
             }
             self.drain(before, now);
         }
-        self.balancer = link.may_be_balanced().then(|| link.address.clone());
         self.failures = 0;
         self.cluster = Some(link.welcome.cluster);
         self.leader_due = now + if is_to_leader { LEADER_REDIAL_INTERVAL } else { Duration::ZERO };
@@ -328,9 +327,10 @@ impl Driver {
         // The known nodes may all be removed from the cluster before this client hears of another leader.
         self.set_members(&link.welcome.members);
         let connection = Some(link.welcome.cluster);
+        let balancer = link.may_be_balanced().then(|| link.address.clone());
         self.active = Some(link);
         self.status.send_modify(|status| {
-            (status.connection, status.failure, status.failures) = (connection, None, 0);
+            (status.connection, status.balancer, status.failure, status.failures) = (connection, balancer, None, 0);
         });
     }
 

@@ -13,7 +13,6 @@ use std::time::Duration;
 use consensus_api::ClusterId;
 use kv_api::wire::shared_watches::{WatchCommand, WatchMessage};
 use kv_api::wire::{FrameError, FrameReader, Purpose, WatchEvent, WatchRequest, append_frame};
-use parking_lot::Mutex;
 use runtime::time::{Instant, sleep, sleep_until};
 use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::sync::{mpsc, watch};
@@ -50,8 +49,6 @@ pub(super) struct Nodes {
     pub(super) status: watch::Receiver<DriverStatus>,
     pub(super) cluster: ClusterId,
     pub(super) next: AtomicU64,
-    /// The address of the last connection, if it may be a load balancer.
-    pub(super) balancer: Mutex<Option<String>>,
 }
 
 impl Nodes {
@@ -61,11 +58,11 @@ impl Nodes {
         addresses.sort();
         let first = self.next.load(Ordering::Relaxed) % addresses.len().max(1) as u64;
         addresses.rotate_left(first as usize);
-        let route = Route::new(addresses.clone(), self.balancer.lock().clone(), failures, runtime::random());
+        let route = Route::new(addresses.clone(), self.status.borrow().balancer.clone(), failures, runtime::random());
         let (reached, outcome) = route.dial(&self.dialer, Some(self.cluster), Purpose::Watch).await;
         let skipped = addresses.iter().position(|address| *address == reached).unwrap_or(0);
         self.next.fetch_add(skipped as u64 + 1, Ordering::Relaxed);
-        outcome.inspect(|(_, welcome)| *self.balancer.lock() = (!welcome.members.contains(&reached)).then_some(reached))
+        outcome
     }
 
     async fn dial_at(&self, due: Option<Instant>, failures: u32) -> Option<Dialed> {
