@@ -35,8 +35,20 @@ pub enum Probe {
         /// The size of the padding.
         bytes: usize,
     },
-    /// Responds to [`Probe::PaddingRequest`].
-    Padding(Data),
+    /// Goes to all voters after a [`Probe::PaddingRequest`].
+    Padding {
+        /// The node that has requested the padding.
+        leader: NodeId,
+        /// The bytes, which have no meaning.
+        data: Data,
+    },
+    /// Tells the leader that a [`Probe::Padding`] has arrived.
+    PaddingArrived {
+        /// The sender of the padding.
+        voter: NodeId,
+        /// The size of the padding.
+        bytes: usize,
+    },
 }
 
 /// What a leader on trial is compared with.

@@ -299,7 +299,8 @@ impl<P: DescribedProtocol> SimulatedEngine for ProtocolEngine<P> {
             EngineMessage::Probe(Probe::Confirmed(index)) => format!("Confirmed {index}"),
             EngineMessage::Probe(Probe::Trial { .. }) => "Trial".to_owned(),
             EngineMessage::Probe(Probe::PaddingRequest { bytes }) => format!("PaddingRequest {bytes}"),
-            EngineMessage::Probe(Probe::Padding(padding)) => format!("Padding {}", padding.len()),
+            EngineMessage::Probe(Probe::Padding { data, .. }) => format!("Padding {}", data.len()),
+            EngineMessage::Probe(Probe::PaddingArrived { bytes, .. }) => format!("PaddingArrived {bytes}"),
             EngineMessage::Probe(Probe::Report(report)) if report.request.is_routine => "Measurement".to_owned(),
             EngineMessage::Probe(Probe::Report(report)) => format!("ProbeReport {}", report.ballot),
             EngineMessage::Acknowledgement(ack) => {

@@ -33,7 +33,7 @@ use self::deferred::DeferredCommands;
 use self::direct_acks::DirectAcks;
 use self::hedged::HedgedCommands;
 use self::kept_commands::KeptCommands;
-use self::leadership::{ApplyWait, CommitWait, Health, Placement, QuorumProbe, Suspicion, Transfers, Trials};
+use self::leadership::{ApplyWait, CommitWait, Health, Placement, QuorumProbe, Suspicion, Transfers, Trials, Uplinks};
 pub use self::leadership::{CRASH_HINTS, REPLACE_SLOW_LEADER, SLOW_DISK_HANDOVER};
 use self::local_reads::LocalReads;
 use self::reads::ReadBatches;
@@ -104,6 +104,7 @@ pub struct ProtocolEngine<P: Protocol> {
     transfers: Transfers,
     placement: Placement,
     trials: Trials,
+    uplinks: Uplinks,
     health: Health,
     commit_wait: Option<CommitWait>,
     apply_wait: Option<ApplyWait>,
@@ -161,6 +162,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
             transfers: Transfers::default(),
             placement: Placement::default(),
             trials: Trials::default(),
+            uplinks: Uplinks::default(),
             health: Health::default(),
             commit_wait: None,
             apply_wait: None,
@@ -374,6 +376,7 @@ impl<P: Protocol> ProtocolEngine<P> {
             }
             self.apply_queue.written(write);
             self.acknowledge_write(write);
+            self.uplinks.on_write(write);
             self.find_confirmation_tick(write);
             self.disk.record_write(write.id, self.now);
             self.clock.observe_write(write, self.now);

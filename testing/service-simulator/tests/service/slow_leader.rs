@@ -82,28 +82,42 @@ async fn a_transfer_says_why_it_may_not_last(engine: &str) {
 }
 
 /// Offers large values at the leader, and many small values at another node. Returns the number of failed puts.
-async fn offer_unequal_loads(cluster: &Cluster, [leader, other]: [NodeId; 2], large_per_s: u32) -> usize {
-    let offer = async |node, per_s: u32, bytes| {
-        let client = http(cluster, &[node]);
+async fn offer_unequal_loads(cluster: &Cluster, [leader, other]: [NodeId; 2], large: (Duration, usize)) -> usize {
+    let offer = async |node, (interval, bytes): (Duration, usize)| {
+        let (client, count) = (http(cluster, &[node]), (45 * SECOND).div_duration_f64(interval) as u32);
         let fails = async |number| {
-            sleep(SECOND * number / per_s).await;
+            sleep(interval * number).await;
             usize::from(client.put(b"k", vec![0; bytes].into(), WriteOptions::default()).await.is_err())
         };
-        futures_util::future::join_all((0..45 * per_s).map(&fails)).await.into_iter().sum::<usize>()
+        futures_util::future::join_all((0..count).map(&fails)).await.into_iter().sum::<usize>()
     };
-    let (large, small) = futures_util::future::join(offer(leader, large_per_s, 40_000), offer(other, 20, 1)).await;
+    let (large, small) = futures_util::future::join(offer(leader, large), offer(other, (SECOND / 20, 1))).await;
     large + small
 }
 
 async fn a_voter_with_a_thin_uplink_does_not_lead(engine: &str) {
-    for thin_rate in [20_000, 100_000] {
+    for (thin_rate, large) in [(20_000, (SECOND / 5, 40_000)), (100_000, (4 * SECOND, 300_000))] {
         let (cluster, [leader, thin, _]) = start(engine).await;
         let before = leaderships(&cluster);
         let rate = |from| (from == thin).then_some(thin_rate);
         cluster.set_paths(|from, _, lan| Path { delay_us: 20_000, bytes_per_second: rate(from), ..lan });
-        let failed = offer_unequal_loads(&cluster, [leader, thin], 5).await;
+        let failed = offer_unequal_loads(&cluster, [leader, thin], large).await;
         assert_eq!((failed, leaderships(&cluster)), (0, before), "with {thin_rate} bytes per second");
     }
+}
+
+/// The first large value arrives after the move, and needs 20 s to reach a follower.
+async fn a_leader_on_trial_gives_up_although_its_uplink_is_blocked(engine: &str) {
+    let (cluster, [first, thin, _]) = start(engine).await;
+    move_leader_to(&cluster, thin, 0).await;
+    let rate = |from| (from == thin).then_some(50_000);
+    cluster.set_paths(|from, _, lan| Path { delay_us: 20_000, bytes_per_second: rate(from), ..lan });
+    let since = Instant::now();
+    http(&cluster, &[first]).put(b"k", vec![0; 1_000_000].into(), WriteOptions::default()).await.unwrap();
+    assert!(since.elapsed() < 8 * SECOND, "{:?}", since.elapsed());
+    // In QuePaxa, the value's origin commits it without the leader.
+    assert!(engine == "quepaxa" || cluster.leader() != Some(thin));
+    assert!(put_for(&cluster, first, 3).await < SECOND);
 }
 
 /// The uplink of the node with the small values is thin only while that node leads. It must lead once, and briefly. Meanwhile a
@@ -133,7 +147,7 @@ async fn try_thin_uplink(
             sleep(interval).await;
         }
     };
-    let load = offer_unequal_loads(&cluster, [leader, thin], large_per_s);
+    let load = offer_unequal_loads(&cluster, [leader, thin], (SECOND / large_per_s, 40_000));
     let failed = tokio::select! { biased; _ = shape_links => unreachable!(), failed = load => failed };
     let terms = Vec::from_iter(leaders.chunk_by(NodeId::eq).map(|term| (term[0], interval * term.len() as u32)));
     let of_thin = Vec::from_iter(terms.iter().filter(|(node, _)| *node == thin));
@@ -250,6 +264,7 @@ async fn each_node_of_a_ring_serves_or_refuses_at_once(engine: &str) {
 }
 
 with_each_engine!(
+    a_leader_on_trial_gives_up_although_its_uplink_is_blocked,
     a_voter_with_a_thin_uplink_does_not_lead,
     a_move_to_a_thin_uplink_is_undone_and_not_repeated,
     a_move_from_a_full_uplink_to_a_thinner_uplink_is_undone,

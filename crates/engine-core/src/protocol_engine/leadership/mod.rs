@@ -8,7 +8,7 @@
 //! | has a hung disk, commits nothing, and misses a voter | step down | [`stalled_disk`] |
 //! | commits nothing, while a voter reaches a working quorum | step down | [`blocked_leader`] |
 //! | has a state machine that hangs, while a voter has applied more | transfer to that voter | [`stalled_applier`] |
-//! | serves puts worse than the leader that has chosen it as faster | transfer back | [`trial`] |
+//! | serves puts worse than the leader that has chosen it as faster | transfer back, or else step down | [`trial`] |
 //! | knows a healthy voter with a much faster disk, a higher priority or faster puts | transfer to that voter | [`placement`] |
 //!
 //! The facts come from one table of the peers' [`health`], and one function chooses each successor by its [`rank`].
@@ -46,6 +46,7 @@ pub(super) use self::stalled_applier::ApplyWait;
 use self::stalled_disk::StalledDisk;
 pub(super) use self::transfer::{TransferReason, Transfers};
 pub(super) use self::trial::Trials;
+pub(super) use self::uplink::Uplinks;
 use super::ProtocolEngine;
 
 /// What a leader has observed after one step.
@@ -57,6 +58,8 @@ struct Observations {
     blocking: Option<Blocking>,
     /// A voter that has applied more than this leader's stalled state machine.
     voter_ahead: Option<NodeId>,
+    /// The predecessor of a leader that has failed its trial.
+    predecessor: Option<BetterLeader>,
     /// A voter that should lead instead.
     better_leader: Option<BetterLeader>,
 }
@@ -73,7 +76,9 @@ enum Decision {
 fn decide(observations: Observations) -> Decision {
     use Decision::{Stay, StepDown, Transfer};
     match observations {
-        Observations { failed_transfer: Some(TransferReason::Removed), .. } => StepDown,
+        Observations {
+            failed_transfer: Some(TransferReason::Removed | TransferReason::FailedTrial { .. }), ..
+        } => StepDown,
         Observations { is_removed: true, .. } => Transfer(TransferReason::Removed, None),
         Observations { stalled_disk: Some(StalledDisk::LeftBehind(extension)), .. } => {
             Transfer(TransferReason::DiskStalled(extension), None)
@@ -81,6 +86,9 @@ fn decide(observations: Observations) -> Decision {
         Observations { stalled_disk: Some(StalledDisk::MayBlockOthers), .. } => StepDown,
         Observations { blocking: Some(Blocking::Confirmed), .. } => StepDown,
         Observations { voter_ahead: Some(voter), .. } => Transfer(TransferReason::ApplierStalled, Some(voter)),
+        Observations { predecessor: Some((voter, until)), .. } => {
+            Transfer(TransferReason::FailedTrial { until }, Some(voter))
+        }
         Observations { better_leader: Some((voter, until)), .. } => {
             Transfer(TransferReason::Placement { until }, Some(voter))
         }
@@ -141,7 +149,11 @@ impl<P: Protocol> ProtocolEngine<P> {
             if status.is_changing {
                 self.placement.forget_candidates();
             } else {
-                observations.better_leader = self.observe_trial(&status).or_else(|| self.observe_placement(&status));
+                self.judge_uplink(&status.membership);
+                observations.predecessor = self.observe_trial(&status);
+                if observations.predecessor.is_none() {
+                    observations.better_leader = self.observe_placement(&status);
+                }
             }
         }
         self.probe_if_due(wanted.as_deref());
@@ -164,6 +176,8 @@ mod tests {
         let placement = TransferReason::Placement { until };
         assert_eq!(after(&|it| it.failed_transfer = Some(placement)), Decision::Stay);
         assert_eq!(after(&|it| it.better_leader = Some((voter, until))), Decision::Transfer(placement, Some(voter)));
+        let failed_trial = TransferReason::FailedTrial { until };
+        assert_eq!(after(&|it| it.predecessor = Some((voter, until))), Decision::Transfer(failed_trial, Some(voter)));
         let from_stalled_applier = Decision::Transfer(TransferReason::ApplierStalled, Some(voter));
         assert_eq!(after(&|it| it.voter_ahead = Some(voter)), from_stalled_applier);
         assert_eq!(after(&|it| it.blocking = Some(Blocking::Confirmed)), Decision::StepDown);
@@ -171,5 +185,6 @@ mod tests {
         assert_eq!(after(&|it| it.stalled_disk = Some(StalledDisk::LeftBehind(extension))), from_stalled_disk);
         assert_eq!(after(&|it| it.is_removed = true), Decision::Transfer(TransferReason::Removed, None));
         assert_eq!(after(&|it| it.failed_transfer = Some(TransferReason::Removed)), Decision::StepDown);
+        assert_eq!(after(&|it| it.failed_transfer = Some(failed_trial)), Decision::StepDown);
     }
 }

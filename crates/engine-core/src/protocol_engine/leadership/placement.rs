@@ -178,7 +178,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         let own = self.score_of(me, members);
         let commit_time = own.map_or(Duration::ZERO, |own| own.commit);
         let until = self.now + peer.round_trip().max(commit_time).saturating_mul(TRANSFER_ROUND_TRIPS);
-        if reason == Reason::Latency && !self.test_uplink(best) {
+        if reason == Reason::Latency && !self.test_uplink(best, members) {
             return None;
         }
         self.placement.series[reason as usize].record_transfer(self.now, timeout);

@@ -54,7 +54,8 @@ impl<P: Protocol> ProtocolEngine<P> {
             Probe::Confirmed(index) => self.on_confirmed(from, index),
             Probe::Trial { successor, baseline } => self.on_trial(from, successor, baseline),
             Probe::PaddingRequest { bytes } => self.on_padding_request(from, bytes),
-            Probe::Padding(padding) => self.on_padding(from, padding.len()),
+            Probe::Padding { leader, data } => self.on_padding(from, leader, data.len()),
+            Probe::PaddingArrived { voter, bytes } => self.on_padding_arrived(from, voter, bytes),
             Probe::Request(request) => self.on_report_request(from, request),
             Probe::Report(report) => {
                 let is_deposed = self.leadership.is_suspended && report.ballot.round > self.leadership.ballot.round;

@@ -30,6 +30,10 @@ pub(crate) enum TransferReason {
     Placement {
         until: MonoTime,
     },
+    /// The leader has failed its trial. The transfer is repeated like a transfer for [`TransferReason::Placement`].
+    FailedTrial {
+        until: MonoTime,
+    },
 }
 
 /// The state of a leader's leadership transfers.
@@ -99,14 +103,14 @@ impl<P: Protocol> ProtocolEngine<P> {
         }
     }
 
-    /// Aborts a transfer that has timed out. Returns why it was started.
+    /// Aborts a transfer that has timed out. Returns why it was started, if that reason still holds.
     pub(super) fn abort_late_transfer(&mut self) -> Option<TransferReason> {
         self.update_extension();
         let (reason, transfer) = self.transfers.pending.take_if(|(_, transfer)| transfer.is_over(self.now))?;
         if self.extend_transfer(reason, transfer.to) {
             return None;
         }
-        if matches!(reason, TransferReason::Placement { until } if self.now < until)
+        if matches!(reason, TransferReason::Placement { until } | TransferReason::FailedTrial { until } if self.now < until)
             && self.is_active(transfer.to)
             && self.begin_transfer(reason, Some(transfer.to)).is_ok()
         {
@@ -116,7 +120,10 @@ impl<P: Protocol> ProtocolEngine<P> {
         if let TransferReason::Request(id) = reason {
             self.reject([Rejected { id, reason: Rejection::TransferFailed { to: Some(transfer.to) } }]);
         }
-        Some(reason)
+        // A leader that has only failed its trial stays if no other node could be elected.
+        let must_stay = matches!(reason, TransferReason::FailedTrial { .. })
+            && self.check_election_quorum(|node| self.is_active(node)).is_err();
+        (!must_stay).then_some(reason)
     }
 
     /// Returns when the pending transfer times out, or else when this leader's disk will count as stalled.

@@ -15,12 +15,14 @@ use consensus_api::{EngineStatus, LogIndex, Membership, MonoTime, NodeId, Protoc
 use super::placement::{BetterLeader, PAUSE_TIMEOUTS_MAX, is_clear_gain};
 use super::rank::CLEARLY_SLOWER;
 use super::score::Score;
-use super::uplink::UplinkTest;
 use crate::ProtocolEngine;
 use crate::probe::{Baseline, Probe};
 
 /// The length of a trial, in election timeouts. It includes both transfers.
 const TRIAL_TIMEOUTS: u32 = 20;
+/// The time for the return, in election timeouts. A leader then steps down, because its predecessor may need many seconds to
+/// fetch a large entry over the thin uplink, and the other voters can continue without that entry.
+const RETURN_TIMEOUTS: u32 = 4;
 /// A trial is judged by this many checks, so that one stall does not fail it.
 const SAMPLES: usize = 7;
 /// Commits that wait this long show a full queue, in which the proposers leave at least twice as much.
@@ -33,15 +35,12 @@ pub(crate) struct Trials {
     failed: BTreeMap<NodeId, MonoTime>,
     /// This leader's commits, while a trial runs or may begin.
     pub(crate) commits: Option<Commits>,
-    /// The test that precedes the next trial.
-    pub(super) uplink: Option<UplinkTest>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Trial {
     successor: NodeId,
-    /// The predecessor, until the successor has tried to return the leadership.
-    returns_to: Option<NodeId>,
+    predecessor: NodeId,
     baseline: Baseline,
     until: MonoTime,
 }
@@ -115,9 +114,6 @@ impl<P: Protocol> ProtocolEngine<P> {
     /// leader has failed its trial.
     pub(super) fn observe_trial(&mut self, status: &EngineStatus) -> Option<BetterLeader> {
         self.trials.current.take_if(|trial| self.now >= trial.until);
-        if let Some(test) = self.trials.uplink.take_if(|test| test.has_failed(self.now)) {
-            self.bar(test.voter);
-        }
         let own = self.trials.current.filter(|trial| trial.successor == self.config.node);
         if own.is_none() && self.placement.candidates().next().is_none() {
             self.trials.commits = None;
@@ -125,8 +121,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         }
         let commits = self.trials.commits.get_or_insert_default();
         commits.sample(self.now);
-        let trial = own.filter(|trial| commits.are_worse_than(&trial.baseline))?;
-        let predecessor = trial.returns_to?;
+        let predecessor = own.filter(|trial| commits.are_worse_than(&trial.baseline))?.predecessor;
         let members = &status.membership;
         if !members.is_voter(predecessor)
             || self.is_inactive(predecessor)
@@ -134,8 +129,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         {
             return None;
         }
-        self.trials.current = Some(Trial { returns_to: None, ..trial });
-        Some((predecessor, trial.until))
+        Some((predecessor, self.now + self.config.timing.election_timeout * RETURN_TIMEOUTS))
     }
 
     /// Puts the successor on trial, given this leader's score and the successor's score.
@@ -153,20 +147,22 @@ impl<P: Protocol> ProtocolEngine<P> {
 
     pub(super) fn on_trial(&mut self, predecessor: NodeId, successor: NodeId, baseline: Baseline) {
         let until = self.now + self.config.timing.election_timeout * TRIAL_TIMEOUTS;
-        self.trials.current = Some(Trial { successor, returns_to: Some(predecessor), baseline, until });
+        self.trials.current = Some(Trial { successor, predecessor, baseline, until });
     }
 
     /// Fails the current trial if this new leader is not its successor.
     pub(crate) fn judge_trial(&mut self, leader: NodeId) {
-        self.trials.uplink = None;
+        self.uplinks.end_test();
+        self.trials.commits = None;
         let ended = self.trials.current.take_if(|trial| trial.successor != leader);
         if let Some(trial) = ended.filter(|trial| self.now < trial.until) {
-            self.bar(trial.successor);
+            self.bar(trial.successor, PAUSE_TIMEOUTS_MAX);
         }
     }
 
-    fn bar(&mut self, voter: NodeId) {
-        let pause = self.config.timing.election_timeout.saturating_mul(PAUSE_TIMEOUTS_MAX);
+    /// Keeps a voter from being chosen for this many election timeouts.
+    pub(super) fn bar(&mut self, voter: NodeId, timeouts: u32) {
+        let pause = self.config.timing.election_timeout.saturating_mul(timeouts);
         self.trials.failed.retain(|_, until| self.now < *until);
         self.trials.failed.insert(voter, self.now + pause);
     }
