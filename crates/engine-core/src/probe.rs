@@ -30,6 +30,8 @@ pub enum Probe {
         /// What the successor must achieve.
         baseline: Baseline,
     },
+    /// Asks the predecessor to campaign, because the leader has failed its trial and steps down.
+    TakeOver,
     /// Asks a voter to send padding, so that the leader can tell whether its uplink would carry the load.
     PaddingRequest {
         /// The size of the padding.

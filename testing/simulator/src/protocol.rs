@@ -298,6 +298,7 @@ impl<P: DescribedProtocol> SimulatedEngine for ProtocolEngine<P> {
             EngineMessage::Probe(Probe::Confirm(index)) => format!("Confirm {index}"),
             EngineMessage::Probe(Probe::Confirmed(index)) => format!("Confirmed {index}"),
             EngineMessage::Probe(Probe::Trial { .. }) => "Trial".to_owned(),
+            EngineMessage::Probe(Probe::TakeOver) => "TakeOver".to_owned(),
             EngineMessage::Probe(Probe::PaddingRequest { bytes }) => format!("PaddingRequest {bytes}"),
             EngineMessage::Probe(Probe::Padding { data, .. }) => format!("Padding {}", data.len()),
             EngineMessage::Probe(Probe::PaddingArrived { bytes, .. }) => format!("PaddingArrived {bytes}"),

@@ -106,18 +106,22 @@ async fn a_voter_with_a_thin_uplink_does_not_lead(engine: &str) {
     }
 }
 
-/// The first large value arrives after the move, and needs 20 s to reach a follower.
+/// The first large value arrives during the trial, at its end or after it, and needs 20 s to reach a follower.
 async fn a_leader_on_trial_gives_up_although_its_uplink_is_blocked(engine: &str) {
-    let (cluster, [first, thin, _]) = start(engine).await;
-    move_leader_to(&cluster, thin, 0).await;
-    let rate = |from| (from == thin).then_some(50_000);
-    cluster.set_paths(|from, _, lan| Path { delay_us: 20_000, bytes_per_second: rate(from), ..lan });
-    let since = Instant::now();
-    http(&cluster, &[first]).put(b"k", vec![0; 1_000_000].into(), WriteOptions::default()).await.unwrap();
-    assert!(since.elapsed() < 8 * SECOND, "{:?}", since.elapsed());
-    // In QuePaxa, the value's origin commits it without the leader.
-    assert!(engine == "quepaxa" || cluster.leader() != Some(thin));
-    assert!(put_for(&cluster, first, 3).await < SECOND);
+    for delay_ms in [0, 9_500, 30_000] {
+        let (cluster, [first, thin, _]) = start(engine).await;
+        move_leader_to(&cluster, thin, 0).await;
+        let rate = |from| (from == thin).then_some(50_000);
+        cluster.set_paths(|from, _, lan| Path { delay_us: 20_000, bytes_per_second: rate(from), ..lan });
+        sleep(Duration::from_millis(delay_ms)).await;
+        let (since, before) = (Instant::now(), leaderships(&cluster));
+        assert_eq!(cluster.leader(), Some(thin));
+        http(&cluster, &[first]).put(b"k", vec![0; 1_000_000].into(), WriteOptions::default()).await.unwrap();
+        assert!(since.elapsed() < 5 * SECOND, "{:?} after {delay_ms} ms", since.elapsed());
+        // In QuePaxa, the value's origin commits it without the leader.
+        assert!(engine == "quepaxa" || (cluster.leader(), leaderships(&cluster)) == (Some(first), before + 1));
+        assert!(put_for(&cluster, first, 3).await < SECOND);
+    }
 }
 
 /// The uplink of the node with the small values is thin only while that node leads. It must lead once, and briefly. Meanwhile a

@@ -53,6 +53,8 @@ impl<P: Protocol> ProtocolEngine<P> {
             Probe::Confirm(index) => self.on_confirm(from, index),
             Probe::Confirmed(index) => self.on_confirmed(from, index),
             Probe::Trial { successor, baseline } => self.on_trial(from, successor, baseline),
+            Probe::TakeOver if self.leadership.leader == Some(from) => self.on_campaign(),
+            Probe::TakeOver => {}
             Probe::PaddingRequest { bytes } => self.on_padding_request(from, bytes),
             Probe::Padding { leader, data } => self.on_padding(from, leader, data.len()),
             Probe::PaddingArrived { voter, bytes } => self.on_padding_arrived(from, voter, bytes),

@@ -120,9 +120,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         if let TransferReason::Request(id) = reason {
             self.reject([Rejected { id, reason: Rejection::TransferFailed { to: Some(transfer.to) } }]);
         }
-        // A leader that has only failed its trial stays if no other node could be elected.
-        let must_stay = matches!(reason, TransferReason::FailedTrial { .. })
-            && self.check_election_quorum(|node| self.is_active(node)).is_err();
+        let must_stay = matches!(reason, TransferReason::FailedTrial { .. }) && !self.request_takeover(transfer.to);
         (!must_stay).then_some(reason)
     }
 

@@ -5,6 +5,8 @@
 //! latency or its goodput is clearly worse. A full uplink may also cost it its quorum first. So **a voter fails if another node
 //! leads before the trial has ended**, and then no voter chooses it again for a long time.
 //!
+//! The first large value may come at any time. So the successor also gives up later, if its commits are late by a second.
+//!
 //! The baseline is fixed before the move. A full uplink also lengthens the round trips, so a later score would excuse it.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -23,6 +25,8 @@ const TRIAL_TIMEOUTS: u32 = 20;
 /// The time for the return, in election timeouts. A leader then steps down, because its predecessor may need many seconds to
 /// fetch a large entry over the thin uplink, and the other voters can continue without that entry.
 const RETURN_TIMEOUTS: u32 = 4;
+/// After the trial, commits count as worse only if they are late by this many election timeouts, which no overload explains.
+const LATE_TIMEOUTS: u32 = 2;
 /// A trial is judged by this many checks, so that one stall does not fail it.
 const SAMPLES: usize = 7;
 /// Commits that wait this long show a full queue, in which the proposers leave at least twice as much.
@@ -43,6 +47,8 @@ struct Trial {
     predecessor: NodeId,
     baseline: Baseline,
     until: MonoTime,
+    /// When the successor stops trying to give up, because the others may be unable to replace it.
+    expires_at: MonoTime,
 }
 
 /// Measures a leader's commits, by timing one write at a time.
@@ -113,7 +119,7 @@ impl<P: Protocol> ProtocolEngine<P> {
     /// Samples the commits at one of the leader's checks, if a trial runs or may begin. Returns the predecessor if this
     /// leader has failed its trial.
     pub(super) fn observe_trial(&mut self, status: &EngineStatus) -> Option<BetterLeader> {
-        self.trials.current.take_if(|trial| self.now >= trial.until);
+        self.trials.current.take_if(|trial| self.now >= trial.expires_at);
         let own = self.trials.current.filter(|trial| trial.successor == self.config.node);
         if own.is_none() && self.placement.candidates().next().is_none() {
             self.trials.commits = None;
@@ -121,15 +127,33 @@ impl<P: Protocol> ProtocolEngine<P> {
         }
         let commits = self.trials.commits.get_or_insert_default();
         commits.sample(self.now);
-        let predecessor = own.filter(|trial| commits.are_worse_than(&trial.baseline))?.predecessor;
-        let members = &status.membership;
+        let (timeout, members) = (self.config.timing.election_timeout, &status.membership);
+        let trial = own.filter(|trial| match self.now < trial.until {
+            true => commits.are_worse_than(&trial.baseline),
+            false => commits.commit_time() >= trial.baseline.break_even + timeout * LATE_TIMEOUTS,
+        })?;
+        let predecessor = trial.predecessor;
         if !members.is_voter(predecessor)
             || self.is_inactive(predecessor)
             || self.has_slow_disk(predecessor, members, &CLEARLY_SLOWER)
         {
             return None;
         }
-        Some((predecessor, self.now + self.config.timing.election_timeout * RETURN_TIMEOUTS))
+        let expires_at = trial.expires_at.min(self.now + timeout * TRIAL_TIMEOUTS);
+        self.trials.current = Some(Trial { expires_at, ..trial });
+        Some((predecessor, self.now + timeout * RETURN_TIMEOUTS))
+    }
+
+    /// Returns whether a leader whose return has timed out may step down, and then asks the predecessor to campaign. In an
+    /// ordinary election, this node would often win again.
+    pub(super) fn request_takeover(&mut self, predecessor: NodeId) -> bool {
+        let members = self.protocol.status().membership;
+        let is_other = |node| node != self.config.node && self.is_active(node);
+        let can_elect = members.quorums().for_elections(self.config.write_quorum).reached(is_other);
+        if can_elect {
+            self.send_probe(predecessor, Probe::TakeOver);
+        }
+        can_elect
     }
 
     /// Puts the successor on trial, given this leader's score and the successor's score.
@@ -147,7 +171,7 @@ impl<P: Protocol> ProtocolEngine<P> {
 
     pub(super) fn on_trial(&mut self, predecessor: NodeId, successor: NodeId, baseline: Baseline) {
         let until = self.now + self.config.timing.election_timeout * TRIAL_TIMEOUTS;
-        self.trials.current = Some(Trial { successor, predecessor, baseline, until });
+        self.trials.current = Some(Trial { successor, predecessor, baseline, until, expires_at: MonoTime::NEVER });
     }
 
     /// Fails the current trial if this new leader is not its successor.
