@@ -63,6 +63,11 @@ impl DialError {
     pub(super) fn is_permanent(&self) -> bool {
         matches!(self, DialError::Hello(HelloError::Version { .. } | HelloError::Rejected(_)))
     }
+
+    /// Returns whether a node has refused the credentials. Other rejections may come from a node of another cluster.
+    pub(super) fn is_denial(&self) -> bool {
+        matches!(self, DialError::Hello(HelloError::Rejected(HelloRejection::Unauthenticated { .. })))
+    }
 }
 
 /// An IP address of a node, and the host under which the client has found it.
@@ -213,9 +218,10 @@ impl Dialer {
     }
 }
 
-/// Returns the first failure of TLS, which says more than the others, or else the first failure.
+/// Returns the first rejection, or else the first failure of TLS, or else the first failure.
 pub(super) fn most_telling<T: Default>(failures: impl IntoIterator<Item = (T, DialError)>) -> (T, DialError) {
-    let failure = failures.into_iter().min_by_key(|(_, error)| !matches!(error, DialError::Tls(_)));
+    let failure =
+        failures.into_iter().min_by_key(|(_, error)| (!error.is_permanent(), !matches!(error, DialError::Tls(_))));
     failure.unwrap_or_else(|| (T::default(), DialError::Unreachable("there is no address".to_owned())))
 }
 

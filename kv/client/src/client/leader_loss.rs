@@ -51,11 +51,6 @@ impl LeaderLoss {
         self.search_due
     }
 
-    /// Returns how many searches have failed, apart from the quick returns to this node.
-    pub(super) fn failed_searches(&self) -> u32 {
-        self.searches.saturating_sub(1)
-    }
-
     /// Returns whether to move to the node that a search has reached. If not, schedules the next search.
     pub(super) fn on_search(&mut self, found: Option<&Welcome>, now: Instant) -> bool {
         // Any other node is better than a leader that has stepped down, since it may be electing the successor.

@@ -41,10 +41,10 @@ impl Route {
         Route { groups: addresses.iter().map(|address| vec![address.clone()]).collect(), head_start: Duration::ZERO }
     }
 
-    /// Returns the first connection or rejection. Another node would only check a wrong password again.
+    /// Returns the first connection, or the first denial: another node would only check a wrong password again.
     pub(super) async fn dial(&self, dialer: &Dialer, cluster: Option<ClusterId>, purpose: Purpose) -> Outcome {
         let split = |outcome: Outcome| match outcome {
-            (address, Err(error)) if !error.is_permanent() => Err((address, error)),
+            (address, Err(error)) if !error.is_denial() => Err((address, error)),
             decided => Ok(decided),
         };
         let attempts = self.groups.iter().map(|group| dialer.dial(group, cluster, purpose).map(split)).collect();

@@ -56,7 +56,7 @@ impl WatchLinks {
             return link;
         }
         let next = self.next_node.fetch_add(1, Ordering::Relaxed).into();
-        let nodes = Nodes { dialer: dialer.clone(), status: status.clone(), cluster, next };
+        let nodes = Nodes { dialer: dialer.clone(), status: status.clone(), cluster, next, last: Mutex::default() };
         let (outgoing, receiver) = mpsc::unbounded_channel();
         let task = runtime::spawn(connection::run(nodes, receiver)).abort_on_drop();
         let link = Arc::new(WatchLink { outgoing, next_id: 0.into(), full_at: Mutex::default(), _task: task });

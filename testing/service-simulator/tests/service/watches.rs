@@ -43,15 +43,16 @@ fn unreachable_members_do_not_delay_a_client_behind_a_balancer() {
         let reconnects = async move {
             let client = builder.connect().await.unwrap();
             let mut watch = timeout(SECOND / 10, client.watch("w", None)).await.unwrap().unwrap();
-            for _ in 0..3 {
-                sleep(6 * SECOND).await;
+            // As in a rolling restart, the later connections are short.
+            for (lifetime_s, limit_ms) in [(6, 200); 3].into_iter().chain([(2, 800); 8]) {
+                sleep(lifetime_s * SECOND).await;
                 client.put("k", "v").await.unwrap();
                 network.reset_connections();
                 let resumed = async {
                     client.put("w", "v").await.unwrap();
                     watch.next().await.unwrap().unwrap()
                 };
-                timeout(SECOND / 5, resumed).await.unwrap();
+                timeout(SECOND / 1000 * limit_ms, resumed).await.unwrap();
             }
         };
         host.start_process(1).spawn(reconnects).await.unwrap();

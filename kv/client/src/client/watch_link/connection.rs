@@ -10,16 +10,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use consensus_api::ClusterId;
+use consensus_api::{ClusterId, NodeId};
 use kv_api::wire::shared_watches::{WatchCommand, WatchMessage};
 use kv_api::wire::{FrameError, FrameReader, Purpose, WatchEvent, WatchRequest, append_frame};
+use parking_lot::Mutex;
 use runtime::time::{Instant, sleep, sleep_until};
 use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::sync::{mpsc, watch};
 
 use crate::client::dial::{DialError, Dialed, Dialer, Stream, describe};
 use crate::client::driver::DriverStatus;
-use crate::client::leader_loss::LeaderLoss;
+use crate::client::leader_loss::{LeaderLoss, QUICK_RETURNS_MAX};
 use crate::client::request_tracker::RETRY_BACKOFF;
 use crate::client::route::Route;
 use crate::client::stream_end::StreamEnd;
@@ -49,32 +50,38 @@ pub(super) struct Nodes {
     pub(super) status: watch::Receiver<DriverStatus>,
     pub(super) cluster: ClusterId,
     pub(super) next: AtomicU64,
+    /// The node that was reached last, and how often in a row the link has returned to it.
+    pub(super) last: Mutex<(NodeId, u32)>,
 }
 
 impl Nodes {
-    /// Dials the next node, after this many attempts that have not led to a working node.
-    async fn dial(&self, failures: u32) -> Result<Dialed, DialError> {
+    async fn dial(&self) -> Result<Dialed, DialError> {
         let mut addresses = self.status.borrow().addresses.to_vec();
         addresses.sort();
         let first = self.next.load(Ordering::Relaxed) % addresses.len().max(1) as u64;
         addresses.rotate_left(first as usize);
-        let route = Route::new(addresses.clone(), self.status.borrow().balancer.clone(), failures, runtime::random());
+        let returns = self.last.lock().1.saturating_sub(QUICK_RETURNS_MAX);
+        let route = Route::new(addresses.clone(), self.status.borrow().balancer.clone(), returns, runtime::random());
         let (reached, outcome) = route.dial(&self.dialer, Some(self.cluster), Purpose::Watch).await;
         let skipped = addresses.iter().position(|address| *address == reached).unwrap_or(0);
         self.next.fetch_add(skipped as u64 + 1, Ordering::Relaxed);
-        outcome
+        outcome.inspect(|(_, welcome)| {
+            let (node, returns) = &mut *self.last.lock();
+            *returns =
+                if std::mem::replace(node, welcome.node) == welcome.node { returns.saturating_add(1) } else { 0 };
+        })
     }
 
-    async fn dial_at(&self, due: Option<Instant>, failures: u32) -> Option<Dialed> {
+    async fn dial_at(&self, due: Option<Instant>) -> Option<Dialed> {
         let Some(due) = due else { return pending().await };
         sleep_until(due).await;
-        self.dial(failures).await.ok()
+        self.dial().await.ok()
     }
 }
 
 /// Keeps a connection until the task is cancelled.
 pub(super) async fn run(nodes: Nodes, mut outgoing: mpsc::UnboundedReceiver<Outgoing>) {
-    let (mut failures, mut dialed) = (0_u32, nodes.dial(0).await);
+    let (mut failures, mut dialed) = (0_u32, nodes.dial().await);
     loop {
         let (since, mut subscribers) = (Instant::now(), BTreeMap::new());
         let outcome = match dialed {
@@ -88,7 +95,7 @@ pub(super) async fn run(nodes: Nodes, mut outgoing: mpsc::UnboundedReceiver<Outg
             Ok(better) => Ok(better),
             Err(_) => {
                 sleep(RETRY_BACKOFF.delay(failures, runtime::random())).await;
-                nodes.dial(failures).await
+                nodes.dial().await
             }
         };
     }
@@ -151,11 +158,11 @@ impl<'a> Connection<'a> {
         failures: u32,
     ) -> Result<Dialed, StreamEnd> {
         let (mut check, since) = (Box::pin(sleep(QUIET_MAX)), Instant::now());
-        let (mut search_due, mut search) = (None, Box::pin(nodes.dial_at(None, 0)));
+        let (mut search_due, mut search) = (None, Box::pin(nodes.dial_at(None)));
         loop {
             if search_due != self.leader_loss.search_due() {
                 search_due = self.leader_loss.search_due();
-                search.set(nodes.dial_at(search_due, self.leader_loss.failed_searches()));
+                search.set(nodes.dial_at(search_due));
             }
             tokio::select! {
                 biased;
