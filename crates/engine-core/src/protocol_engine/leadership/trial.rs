@@ -149,7 +149,8 @@ impl<P: Protocol> ProtocolEngine<P> {
     pub(super) fn request_takeover(&mut self, predecessor: NodeId) -> bool {
         let members = self.protocol.status().membership;
         let is_other = |node| node != self.config.node && self.is_active(node);
-        let can_elect = members.quorums().for_elections(self.config.write_quorum).reached(is_other);
+        let can_elect =
+            is_other(predecessor) && members.quorums().for_elections(self.config.write_quorum).reached(is_other);
         if can_elect {
             self.send_probe(predecessor, Probe::TakeOver);
         }
