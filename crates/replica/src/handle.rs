@@ -35,7 +35,7 @@ use crate::driver::{Request, SharedStatus, StatusSnapshot};
 use crate::error::FatalError;
 use crate::log_summary::{LogSummary, ReportedLog};
 use crate::pending::{Awaits, Pending, Response};
-use crate::proposer::{Class, Proposer, Write};
+use crate::proposer::{Class, Flow, Proposer, Write};
 
 /// The pause before a rejected request is repeated, unless the leader changes first. The node that rejected it may
 /// still follow a leader that has stepped down.
@@ -293,7 +293,7 @@ pub(crate) fn millis(duration: Duration) -> u64 {
 impl ReplicatedLog for Replica {
     async fn propose(&self, command: Bytes, timeout: Duration) -> Result<Applied, RequestError> {
         let deadline = Instant::now() + timeout;
-        let write = Write { commands: vec![command], key: (), flow: 0, class: Class::Normal, deadline };
+        let write = Write { commands: vec![command], key: (), flow: Flow::default(), class: Class::Normal, deadline };
         self.proposer.submit(self, write).await.remove(0)
     }
 

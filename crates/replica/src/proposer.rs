@@ -13,7 +13,7 @@
 //! 2. **An overloaded cluster stays busy, and its queues stay short.** Otherwise the backlog would grow until every write
 //!    times out although all take effect, and retries would keep it that way (Bronson et al., "Metastable Failures in
 //!    Distributed Systems", HotOS 2021).
-//! 3. **Flows take turns**, so a flood does not starve a quiet client.
+//! 3. **Clients take turns, and so do the connections of each client.** So no flood starves another client.
 //! 4. **A refused write was not applied**, and its refusal names the queue that is full.
 
 mod backlog;
@@ -105,12 +105,21 @@ pub struct Write<T: Target> {
     pub commands: Vec<T::Command>,
     /// What the commands of an entry must have in common.
     pub key: T::Key,
-    /// Any number that stands for the client.
-    pub flow: u64,
+    /// Who sends the write.
+    pub flow: Flow,
     /// Whether the write needs room in the window.
     pub class: Class,
     /// When the client gives up.
     pub deadline: Instant,
+}
+
+/// The sender of a [`Write`]. The default stands for the node itself.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Flow {
+    /// Any number that stands for the client. Under overload, all clients get equal shares.
+    pub client: u64,
+    /// Any number that stands for a connection of that client. The connections get equal parts of the client's share.
+    pub connection: u64,
 }
 
 /// The precedence of a [`Write`].

@@ -41,7 +41,7 @@ use permissions::Enforcement;
 
 pub(crate) use admin_permit::AdminPermit;
 pub use audit::AuditLine;
-pub use caller::Caller;
+pub use caller::{Api, Caller};
 pub use changes::{CredentialRules, GRANTS_MAX, TOKENS_MAX, USERS_MAX};
 pub use confirmation::ConfirmedVersions;
 pub use login::LoginError;

@@ -19,12 +19,12 @@ use runtime::net::{Incoming, TcpListener};
 use runtime::task::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-use crate::auth::Caller;
+use crate::auth::{Api, Caller};
 use crate::certificates::Certificates;
 use crate::memory::MemoryBudget;
 use connections::Connections;
 use threads::PortThreads;
-use tls::{Alpn, Opened, TlsPolicy};
+use tls::{Opened, TlsPolicy};
 
 pub use anonymous::ANONYMOUS_REQUESTS_MAX;
 pub use anonymous_memory::AnonymousMemory;
@@ -139,7 +139,7 @@ impl Listener {
     /// # Errors
     /// The operating system's error if the address cannot be bound or the threads cannot be started.
     pub async fn bind_native(config: ListenerConfig, certificates: Certificates) -> io::Result<Listener> {
-        let tls = TlsPolicy { certificates: Some(certificates), is_required: true, protocol: Alpn::Native };
+        let tls = TlsPolicy { certificates: Some(certificates), is_required: true, api: Api::Native };
         // The given number of clients may be connected, and a quarter of the connections stays free for handshakes.
         let per_address_max = config.per_address_max.map(|clients| (clients * 4).div_ceil(3));
         let config = ListenerConfig { per_address_max, ..config };
@@ -153,7 +153,7 @@ impl Listener {
     /// # Errors
     /// The operating system's error if the address cannot be bound or the threads cannot be started.
     pub async fn bind_etcd(&self, address: SocketAddr, requires_tls: bool) -> io::Result<Listener> {
-        let tls = TlsPolicy { is_required: requires_tls, protocol: Alpn::Http2, ..self.tls.clone() };
+        let tls = TlsPolicy { is_required: requires_tls, api: Api::Etcd, ..self.tls.clone() };
         let threads = PortThreads::start("etcd", threads_per_port())?;
         let listener = Listener::open(address, self.limits.clone(), tls, Some(threads)).await?;
         warn_if_exposed(listener.address, requires_tls);
@@ -181,7 +181,7 @@ impl Listener {
     /// Enables TLS on the port. If `is_required` is set, plain HTTP is rejected.
     pub fn with_tls(self, certificates: Certificates, is_required: bool) -> Listener {
         warn_if_exposed(self.address, is_required);
-        Listener { tls: TlsPolicy { certificates: Some(certificates), is_required, protocol: Alpn::Http1 }, ..self }
+        Listener { tls: TlsPolicy { certificates: Some(certificates), is_required, api: Api::Http }, ..self }
     }
 
     /// Sets the memory for connections that have not proven a user. By default the port has a budget of its own.
@@ -274,7 +274,7 @@ async fn accept(listener: &TcpListener, slots: &Arc<Semaphore>) -> (Incoming, So
 }
 
 /// Sets the options of a socket. An error means that the connection is gone.
-fn configure(stream: &tokio::net::TcpStream, protocol: Alpn) -> io::Result<()> {
+fn configure(stream: &tokio::net::TcpStream, api: Api) -> io::Result<()> {
     let socket = socket2::SockRef::from(stream);
     // Send small responses at once.
     socket.set_tcp_nodelay(true)?;
@@ -282,7 +282,7 @@ fn configure(stream: &tokio::net::TcpStream, protocol: Alpn) -> io::Result<()> {
     socket.set_tcp_user_timeout(Some(STALL_MAX))?;
     #[cfg(target_os = "linux")]
     socket.set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
-    if protocol == Alpn::Native {
+    if api == Api::Native {
         socket.set_tcp_keepalive(&socket2::TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE))?;
     }
     Ok(())
@@ -297,8 +297,8 @@ async fn serve_connection(
 ) {
     // The thread that serves the connection also polls its socket.
     let Ok(stream) = stream.register() else { return };
-    let _ = stream.configure(|socket| configure(socket, tls.protocol));
-    let stream = Metered::new(stream, counted.clone(), tls.protocol == Alpn::Http2);
+    let _ = stream.configure(|socket| configure(socket, tls.api));
+    let stream = Metered::new(stream, counted.clone(), tls.api == Api::Etcd);
     let accepted = tokio::select! {
         biased;
         accepted = runtime::time::timeout(SILENCE_MAX, tls.accept(stream)) => accepted.ok().flatten(),

@@ -287,7 +287,13 @@ impl Peers for FakeLog {
 /// Returns a local client that uses plain HTTP and has no credentials.
 pub fn anonymous() -> Arc<Principal> {
     Arc::new(Principal::new(
-        Caller { address: [127, 0, 0, 1].into(), port: 0, certificate: None, is_encrypted: false },
+        Caller {
+            address: [127, 0, 0, 1].into(),
+            port: 0,
+            api: crate::auth::Api::Http,
+            certificate: None,
+            is_encrypted: false,
+        },
         None,
     ))
 }

@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use kv_api::{Command, Reply, Request, SessionLimit};
 use parking_lot::Mutex;
+use replica::proposer::Flow;
 use runtime::time::Instant;
 
 use crate::auth::{ATTEMPTS_MAX, AuditLine, Auth, Need, Permissions, Principal};
@@ -39,8 +40,6 @@ pub use kv_machine::{SESSION_REPLIES_MAX, SESSION_TTL_MS_DEFAULT};
 pub use mvcc::MvccWriter;
 pub use replica::proposer::are_deadlines_close;
 
-/// The flow of the node's own commands.
-const OWN_FLOW: u64 = 0;
 /// A rejected session is logged at most this often.
 const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -133,7 +132,7 @@ impl Writer {
         let (mut request, deadline) =
             (Command::from(command).into(), Instant::now() + self.backend.settings.request_timeout);
         for _ in 0..ATTEMPTS_MAX {
-            match self.entries.propose(OWN_FLOW, self.auth.users(), vec![request], deadline).await.remove(0) {
+            match self.entries.propose(Flow::default(), self.auth.users(), vec![request], deadline).await.remove(0) {
                 Proposed::Done(outcome) => return mvcc::outcome_in(outcome?),
                 Proposed::UsersChanged(unapplied) => request = *unapplied,
             }
@@ -196,9 +195,10 @@ fn prepare_sessions(
     audited
 }
 
-/// Returns the [flow](replica::proposer::Write::flow) of a client, which is its connection and its user.
-fn flow_of(principal: &Principal, permissions: &Permissions) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    (principal.address(), principal.caller().port, permissions.account()).hash(&mut hasher);
-    hasher.finish()
+/// Returns the flow of a request. A client is a user at an address, in one API: HTTP needs a connection for each concurrent
+/// request, and must not displace the other APIs for that reason.
+fn flow_of(principal: &Principal, permissions: &Permissions) -> Flow {
+    let (mut hasher, caller) = (DefaultHasher::new(), principal.caller());
+    (principal.address(), caller.api, permissions.account()).hash(&mut hasher);
+    Flow { client: hasher.finish(), connection: caller.port.into() }
 }

@@ -33,8 +33,16 @@ impl TestNode {
     pub(crate) fn over(log: Arc<FakeLog>) -> TestNode {
         let store = Store::start(log.service());
         let certificate = Some(CertificateName::client("ada", "test").unwrap().into());
-        let principal =
-            Principal::new(Caller { address: [127, 0, 0, 1].into(), port: 0, certificate, is_encrypted: true }, None);
+        let principal = Principal::new(
+            Caller {
+                address: [127, 0, 0, 1].into(),
+                port: 0,
+                api: kv_core::auth::Api::Etcd,
+                certificate,
+                is_encrypted: true,
+            },
+            None,
+        );
         let node = TestNode { log, client: Arc::new(Client { store: store.clone(), principal }), store };
         node.apply(Command::Publish { node: NodeId(1), client_url: None }).unwrap();
         node

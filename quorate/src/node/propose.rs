@@ -11,7 +11,7 @@ use bytes::Bytes;
 use consensus_api::session::SessionNumbers;
 use consensus_api::{Data, Rejection, ReplicatedLog, RequestError, codec};
 use parking_lot::Mutex;
-use replica::proposer::{Class, Write};
+use replica::proposer::{Class, Flow, Write};
 use runtime::time::{Instant, timeout_at};
 
 use super::entries::Proposed;
@@ -147,7 +147,8 @@ impl<M> Node<M> {
         }
         let mut command = KeyedCommand { key: key.unwrap_or_default().into(), encoded };
         loop {
-            let write = Write { commands: vec![command], key: (), flow: 0, class: Class::Normal, deadline };
+            let write =
+                Write { commands: vec![command], key: (), flow: Flow::default(), class: Class::Normal, deadline };
             match shared.proposer.submit(shared, write).await.remove(0) {
                 Proposed::Done(reply) => return reply,
                 Proposed::Refused(refused, Rejection::NoLeader) if may_retry(deadline) => command = *refused,

@@ -1,8 +1,9 @@
 //! Orders the writes that wait for room in the window, and removes those that have waited too long. This module reads no
 //! clock.
 //!
-//! Each flow gets the same number of bytes (Demers, Keshav and Shenker, "Analysis and Simulation of a Fair Queueing
-//! Algorithm", SIGCOMM 1989), so the rare or small writes of a quiet client pass a flood. Within a flow, the oldest write goes first.
+//! Each client gets the same number of bytes (Demers, Keshav and Shenker, "Analysis and Simulation of a Fair Queueing
+//! Algorithm", SIGCOMM 1989), so the rare or small writes of a quiet client pass a flood. The connections of a client divide its
+//! bytes by the same rule, so more connections gain nothing. Within a connection, the oldest write goes first.
 //!
 //! While callers give up, a write that has waited for a quarter of their patience is late. It goes last within its flow, and
 //! after the writes of new flows. Otherwise a standing queue would serve only the callers that are about to leave (Maurer,
@@ -16,7 +17,7 @@ use runtime::time::Instant;
 use tokio::sync::oneshot;
 
 use super::window::PRESSURE_MEMORY;
-use super::{Class, Target, Write};
+use super::{Class, Flow, Target, Write};
 use crate::pressure::WAIT_TARGET;
 
 /// The time between two sweeps. A sweep sorts the whole backlog, so a write costs little while no write waits this long.
@@ -35,14 +36,13 @@ pub(super) struct Waiting<T: Target> {
     pub(super) bytes: usize,
     pub(super) reply: oneshot::Sender<Replies<T::Reply>>,
     arrived_at: Instant,
-    /// The position in the order: how many bytes each flow gets until the first command is served, and whether the write
-    /// is late.
-    rank: (usize, bool),
+    /// How many bytes each competitor gets until the first command is served.
+    rank_bytes: usize,
 }
 
 impl<T: Target> Waiting<T> {
     pub(super) fn new(write: Write<T>, bytes: usize, now: Instant, reply: oneshot::Sender<Replies<T::Reply>>) -> Self {
-        Waiting { write, bytes, reply, arrived_at: now, rank: (0, false) }
+        Waiting { write, bytes, reply, arrived_at: now, rank_bytes: 0 }
     }
 
     pub(super) fn refuse(self, target: &T, queue: Queue, now: Instant) {
@@ -57,12 +57,50 @@ impl<T: Target> Waiting<T> {
     }
 }
 
+/// Divides bytes equally among competitors, which are clients or the connections of one client.
+#[derive(Default)]
+struct Shares {
+    /// The bytes that each waiting competitor has got, on a scale on which a new competitor starts at `fair_bytes`.
+    served_bytes: BTreeMap<u64, usize>,
+    /// What a competitor would have got if it had always waited, and all had been served at once.
+    fair_bytes: usize,
+}
+
+impl Shares {
+    fn charge(&mut self, competitor: u64, bytes: usize) {
+        self.fair_bytes += bytes.div_ceil(self.served_bytes.len().max(1));
+        self.served_bytes.entry(competitor).and_modify(|served| *served += bytes);
+    }
+
+    /// Interleaves the writes of the competitors, each of which has its own writes in order.
+    fn sort<T: Target>(
+        &mut self,
+        writes: &mut [Waiting<T>],
+        competitor_of: fn(Flow) -> u64,
+        is_late: impl Fn(&Waiting<T>) -> bool,
+    ) {
+        let (before, mut ends) = (std::mem::take(&mut self.served_bytes), BTreeMap::new());
+        for waiting in writes.iter_mut() {
+            let competitor = competitor_of(waiting.write.flow);
+            let end = ends.entry(competitor).or_insert_with(|| {
+                // A competitor saves no credit while its writes go last.
+                let least = self.fair_bytes.saturating_sub(waiting.bytes);
+                let served = before.get(&competitor).map_or(self.fair_bytes, |it| least.max(*it));
+                *self.served_bytes.entry(competitor).or_insert(served)
+            });
+            let start = if is_late(waiting) { self.fair_bytes.max(*end) } else { *end };
+            waiting.rank_bytes = start + waiting.write.commands.first().map_or(0, T::size_bytes);
+            *end += waiting.bytes;
+        }
+        writes.sort_by_key(|waiting| (waiting.rank_bytes, is_late(waiting), waiting.arrived_at));
+    }
+}
+
 pub(super) struct Backlog<T: Target> {
     writes: VecDeque<Waiting<T>>,
-    /// The bytes that each waiting flow has got, on a scale on which a new flow starts at `fair_bytes`.
-    served_bytes: BTreeMap<u64, usize>,
-    /// What a flow would have got if it had always waited, and all flows had been served at once.
-    fair_bytes: usize,
+    clients: Shares,
+    /// The shares of each waiting client's connections.
+    connections: BTreeMap<u64, Shares>,
     /// The longest wait after which a write was recently refused or left by its caller, and when that was.
     patience: Option<(Duration, Instant)>,
     next_sweep: Instant,
@@ -70,8 +108,8 @@ pub(super) struct Backlog<T: Target> {
 
 impl<T: Target> Backlog<T> {
     pub(super) fn new(now: Instant) -> Backlog<T> {
-        let (writes, served_bytes) = Default::default();
-        Backlog { writes, served_bytes, fair_bytes: 0, patience: None, next_sweep: now + SWEEP_INTERVAL }
+        let (writes, clients, connections) = Default::default();
+        Backlog { writes, clients, connections, patience: None, next_sweep: now + SWEEP_INTERVAL }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -112,9 +150,9 @@ impl<T: Target> Backlog<T> {
     }
 
     /// Records that a flow has got these bytes of the window.
-    pub(super) fn charge(&mut self, flow: u64, bytes: usize) {
-        self.fair_bytes += bytes.div_ceil(self.served_bytes.len().max(1));
-        self.served_bytes.entry(flow).and_modify(|served| *served += bytes);
+    pub(super) fn charge(&mut self, flow: Flow, bytes: usize) {
+        self.clients.charge(flow.client, bytes);
+        self.connections.entry(flow.client).and_modify(|shares| shares.charge(flow.connection, bytes));
     }
 
     /// If a sweep is due, drops the writes whose callers have left, passes the overdue writes to `refuse`, and sorts the rest.
@@ -142,19 +180,17 @@ impl<T: Target> Backlog<T> {
     fn sort(&mut self, writes: &mut [Waiting<T>], now: Instant) {
         let wait_max = self.patience.map_or(Duration::MAX, |(patience, _)| (patience / 4).max(WAIT_TARGET));
         let is_late = |waiting: &Waiting<T>| now - waiting.arrived_at > wait_max;
-        writes.sort_by_key(|waiting| (is_late(waiting), waiting.arrived_at));
-        let (before, mut ends) = (std::mem::take(&mut self.served_bytes), BTreeMap::new());
-        for waiting in writes.iter_mut().filter(|waiting| waiting.write.class == Class::Normal) {
-            let end = ends.entry(waiting.write.flow).or_insert_with(|| {
-                // A flow saves no credit while its writes go last.
-                let least = self.fair_bytes.saturating_sub(waiting.bytes);
-                let served = before.get(&waiting.write.flow).map_or(self.fair_bytes, |it| least.max(*it));
-                *self.served_bytes.entry(waiting.write.flow).or_insert(served)
-            });
-            let start = if is_late(waiting) { self.fair_bytes.max(*end) } else { *end };
-            waiting.rank = (start + waiting.write.commands.first().map_or(0, T::size_bytes), is_late(waiting));
-            *end += waiting.bytes;
+        let is_normal = |waiting: &Waiting<T>| waiting.write.class == Class::Normal;
+        writes.sort_by_key(|waiting| {
+            (is_normal(waiting), waiting.write.flow.client, is_late(waiting), waiting.arrived_at)
+        });
+        let urgent = writes.partition_point(|waiting| !is_normal(waiting));
+        let (normal, mut before) = (&mut writes[urgent..], std::mem::take(&mut self.connections));
+        for of_client in normal.chunk_by_mut(|one, next| one.write.flow.client == next.write.flow.client) {
+            let client = of_client[0].write.flow.client;
+            let shares = self.connections.entry(client).or_insert(before.remove(&client).unwrap_or_default());
+            shares.sort(of_client, |flow| flow.connection, is_late);
         }
-        writes.sort_by_key(|waiting| waiting.rank);
+        self.clients.sort(normal, |flow| flow.client, is_late);
     }
 }

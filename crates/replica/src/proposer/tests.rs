@@ -151,6 +151,8 @@ struct Client {
     patience: Duration,
     /// Whether each write is a flow, as with one connection per request.
     has_many_flows: bool,
+    /// Whether the proposer can tell this client from the others. Otherwise their connections count as those of one client.
+    is_distinct: bool,
     class: Class,
 }
 
@@ -166,6 +168,7 @@ impl Client {
             timeout: TIMEOUT,
             patience: 60 * SECOND,
             has_many_flows: false,
+            is_distinct: false,
             class,
         }
     }
@@ -185,12 +188,13 @@ fn run(model: &Model, clients: &[Client]) -> (Vec<History>, Vec<(Duration, usize
         let (start, proposer) = (Instant::now(), Proposer::new(&model.options, Limits::default()));
         let cluster =
             Arc::new(Cluster { model: model.clone(), proposer, free_at: start.into(), entries: Mutex::default() });
-        let run_client = async |(client, flow): (&Client, u64)| {
+        let run_client = async |(client, id): (&Client, u64)| {
             let mut callers = Vec::new();
             for number in 0..client.writes {
                 wait_until(start + client.time.start + (client.time.end - client.time.start) * number / client.writes)
                     .await;
-                let flow = flow << 32 | if client.has_many_flows { number.into() } else { 0 };
+                let connection = id << 32 | if client.has_many_flows { number.into() } else { 0 };
+                let flow = Flow { client: if client.is_distinct { id + 1 } else { 0 }, connection };
                 let (commands, deadline) =
                     (vec![(client.bytes, Instant::now()); client.commands], Instant::now() + client.timeout);
                 let (cluster, write) =
@@ -309,6 +313,21 @@ fn a_flow_that_keeps_its_connection_gets_an_equal_share_beside_new_flows() {
         applied(&run(&Model::limited_by(Queue::Link), &[flood, Client::at(100)]).0[1], 10 * SECOND, 20 * SECOND);
     // About 600 flows wait at any time, and 1,000 writes are served.
     assert!(served.len() >= 1000 / 600, "{}", served.len());
+}
+
+#[test]
+fn clients_get_equal_shares_however_many_connections_they_open() {
+    for seed in 0..8 {
+        let mut random = SeededRandom::new(seed);
+        let (model, mut clients, capacity_per_s) = draw(&mut random, 3.0);
+        clients.push(Client { has_many_flows: !clients[0].has_many_flows, ..clients[0].clone() });
+        clients.iter_mut().for_each(|client| client.is_distinct = true);
+        for history in run(&model, &clients).0 {
+            let (served, share) =
+                (applied(&history, 10 * SECOND, 20 * SECOND).len(), 10 * capacity_per_s as usize / clients.len());
+            assert!(served >= share * 8 / 10, "seed {seed}: {served} of {share}");
+        }
+    }
 }
 
 #[test]

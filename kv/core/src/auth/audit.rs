@@ -137,8 +137,16 @@ mod tests {
         log.change_users(&AuthChange::SetEnabled(true));
         let service = log.service();
         let certificate = transport_quic::CertificateName::client("ada", "test").ok().map(Into::into);
-        let ada =
-            Principal::new(Caller { address: [10, 0, 0, 1].into(), port: 0, certificate, is_encrypted: true }, None);
+        let ada = Principal::new(
+            Caller {
+                address: [10, 0, 0, 1].into(),
+                port: 0,
+                api: crate::auth::Api::Http,
+                certificate,
+                is_encrypted: true,
+            },
+            None,
+        );
         for (role, is_limited) in [(UserRole::Write, true), (UserRole::Admin, false)] {
             let user = User { id: 1, grants: vec![Grant::on_prefix(role, "a/")], ..User::default() };
             log.change_users(&AuthChange::PutUser { name: "ada".into(), user });

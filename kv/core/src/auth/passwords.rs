@@ -221,7 +221,8 @@ mod tests {
         let user = User { password, ..User::default() };
         let state = Arc::new(AuthState::default().after(AuthChange::PutUser { name: "ada".into(), user }));
         let verify = async |user, password| {
-            let caller = Caller { address, port: 0, certificate: None, is_encrypted: true };
+            let caller =
+                Caller { address, port: 0, api: crate::auth::Api::Http, certificate: None, is_encrypted: true };
             passwords.verify(&Principal::new(caller, Some(Credentials::password(user, password))), &state).await
         };
         verify("ada", "right").await.unwrap();
@@ -241,7 +242,13 @@ mod tests {
         let state = Arc::new(AuthState::default().after(AuthChange::PutUser { name: "ada".into(), user }));
         let passwords = Passwords::new();
         let verify = async |address: &str| {
-            let caller = Caller { address: address.parse().unwrap(), port: 0, certificate: None, is_encrypted: true };
+            let caller = Caller {
+                address: address.parse().unwrap(),
+                port: 0,
+                api: crate::auth::Api::Http,
+                certificate: None,
+                is_encrypted: true,
+            };
             let principal = Principal::new(caller, Some(Credentials::password("ada", "right")));
             passwords.verify(&principal, &state).await.map(|()| principal.has_matched(&stored))
         };

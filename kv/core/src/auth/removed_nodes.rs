@@ -48,7 +48,13 @@ mod tests {
         let service = log.service();
         let check = |node: u64| {
             let certificate = Some(CertificateName::node(NodeId(node), "test").unwrap().into());
-            let caller = Caller { address: [10, 0, 0, 1].into(), port: 0, certificate, is_encrypted: true };
+            let caller = Caller {
+                address: [10, 0, 0, 1].into(),
+                port: 0,
+                api: crate::auth::Api::Http,
+                certificate,
+                is_encrypted: true,
+            };
             service.auth().permissions(&Principal::new(caller, None)).check(Need::CLUSTER_ADMIN)
         };
         assert_eq!(check(2), Ok(()));

@@ -12,7 +12,7 @@ use runtime::time::timeout;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::metered::Metered;
-use crate::auth::Caller;
+use crate::auth::{Api, Caller};
 use crate::certificates::Certificates;
 
 /// The first byte of a TLS connection (RFC 8446 §5.1). No HTTP request begins with it.
@@ -27,22 +27,12 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
-/// What a port offers during the TLS handshake.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Alpn {
-    #[default]
-    Http1,
-    /// HTTP/2 and HTTP/1.1.
-    Http2,
-    Native,
-}
-
 /// The protocols that a port serves. The default is plain HTTP only.
 #[derive(Clone, Default)]
 pub(super) struct TlsPolicy {
     pub(super) certificates: Option<Certificates>,
     pub(super) is_required: bool,
-    pub(super) protocol: Alpn,
+    pub(super) api: Api,
 }
 
 impl std::fmt::Debug for TlsPolicy {
@@ -71,20 +61,20 @@ impl TlsPolicy {
         let certificates = match &self.certificates {
             Some(certificates) if first == [HANDSHAKE_RECORD] => certificates,
             _ if self.is_required => {
-                let message = if self.protocol == Alpn::Native { NATIVE_PORT } else { HTTPS_REQUIRED };
+                let message = if self.api == Api::Native { NATIVE_PORT } else { HTTPS_REQUIRED };
                 close_with(&mut stream, bad_request(message).as_bytes()).await;
                 return None;
             }
             _ => {
-                let caller = Caller { address, port, certificate: None, is_encrypted: false };
+                let caller = Caller { address, port, api: self.api, certificate: None, is_encrypted: false };
                 return Some(Opened { stream: Box::new(stream), caller, alpn: Vec::new(), distrust: None });
             }
         };
         let loaded = certificates.current();
-        let acceptor = match self.protocol {
-            Alpn::Http1 => &loaded.acceptor,
-            Alpn::Http2 => &loaded.http2_acceptor,
-            Alpn::Native => &loaded.native_acceptor,
+        let acceptor = match self.api {
+            Api::Http => &loaded.acceptor,
+            Api::Etcd => &loaded.http2_acceptor,
+            Api::Native => &loaded.native_acceptor,
         };
         // Box the handshake future, so that it does not enlarge the future of a plain connection.
         match Box::pin(acceptor.accept(stream).into_fallible()).await {
@@ -94,7 +84,7 @@ impl TlsPolicy {
                 let verified = chain.and_then(<[_]>::first);
                 let certificate = verified.and_then(|der| loaded.node.holder_of(der, &certificates.member_addresses()));
                 let alpn = stream.get_ref().1.alpn_protocol().unwrap_or_default().to_vec();
-                let caller = Caller { address, port, certificate, is_encrypted: true };
+                let caller = Caller { address, port, api: self.api, certificate, is_encrypted: true };
                 Some(Opened { stream: Box::new(stream), caller, alpn, distrust })
             }
             Err((error, mut stream)) => {

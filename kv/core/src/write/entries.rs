@@ -14,7 +14,7 @@ use kv_api::{
     BATCH_RESULT_BYTES_MAX, BATCH_WRITTEN_BYTES_MAX, Batch, Command, Quantity, Replies, Reply, Request, SessionLimit,
 };
 use kv_machine::{AUTH_CHANGED_REPLY, AuthState, UNCERTAIN_RENEWAL};
-use replica::proposer::{Proposer, Target, Write};
+use replica::proposer::{Flow, Proposer, Target, Write};
 use runtime::time::Instant;
 
 use super::urgency::{class_of, opens_session, takes_early_reply};
@@ -93,7 +93,7 @@ impl Entries {
     /// Proposes requests that `users` have authorized, and returns their outcomes in order.
     pub(super) async fn propose(
         self: &Arc<Self>,
-        flow: u64,
+        flow: Flow,
         users: Arc<AuthState>,
         requests: Vec<Request>,
         deadline: Instant,

@@ -52,7 +52,13 @@ impl AuthFixture {
     /// Returns a client with the user's certificate.
     fn client(&self, user: &str) -> Arc<Client> {
         let certificate = Some(CertificateName::client(user, "test").unwrap().into());
-        let caller = Caller { address: [127, 0, 0, 1].into(), port: 0, certificate, is_encrypted: true };
+        let caller = Caller {
+            address: [127, 0, 0, 1].into(),
+            port: 0,
+            api: kv_core::auth::Api::Etcd,
+            certificate,
+            is_encrypted: true,
+        };
         Arc::new(Client { store: self.test.store.clone(), principal: Principal::new(caller, None) })
     }
 

@@ -14,7 +14,7 @@ use hyper::header::{HeaderName, HeaderValue};
 use kv_api::Credentials;
 use kv_api::Secret;
 use kv_api::protocol::ErrorCode;
-use kv_core::auth::{AuditLine, Caller, Need, Principal};
+use kv_core::auth::{Api, AuditLine, Caller, Need, Principal};
 use kv_core::listener::{Busy, Connection, CountedBody};
 
 use super::context::Context;
@@ -22,8 +22,13 @@ use super::errors::ApiError;
 use super::sender::{ACCOUNT, PRINCIPAL, principal};
 
 /// The caller of a request that comes from this process instead of a connection.
-const LOCAL: Caller =
-    Caller { address: IpAddr::V4(Ipv4Addr::UNSPECIFIED), port: 0, certificate: None, is_encrypted: false };
+const LOCAL: Caller = Caller {
+    address: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
+    port: 0,
+    api: Api::Http,
+    certificate: None,
+    is_encrypted: false,
+};
 
 const TICKET: HeaderName = HeaderName::from_static(kv_api::protocol::TICKET_HEADER);
 

@@ -68,7 +68,13 @@ impl HttpFixture {
     /// Returns the status of a GET request over HTTPS, with a client certificate of this name if one is given.
     async fn get_with_certificate(&self, name: Option<&str>, path: &str) -> u16 {
         let certificate = name.map(|name| format!("{name}.test.quorate").parse::<CertificateName>().unwrap().into());
-        let caller = Caller { address: [10, 0, 0, 1].into(), port: 0, certificate, is_encrypted: true };
+        let caller = Caller {
+            address: [10, 0, 0, 1].into(),
+            port: 0,
+            api: kv_core::auth::Api::Http,
+            certificate,
+            is_encrypted: true,
+        };
         self.send(Request::get(path).extension(caller).body(Body::empty()).unwrap()).await.status.as_u16()
     }
 }
@@ -127,7 +133,13 @@ async fn a_token_overrides_the_certificate_and_is_checked_once_a_user_exists() {
     let node = HttpFixture::new();
     let with_admin_certificate = async |header: &str| {
         let certificate = Some(CertificateName::client("admin", "test").unwrap().into());
-        let caller = Caller { address: [10, 0, 0, 1].into(), port: 0, certificate, is_encrypted: true };
+        let caller = Caller {
+            address: [10, 0, 0, 1].into(),
+            port: 0,
+            api: kv_core::auth::Api::Http,
+            certificate,
+            is_encrypted: true,
+        };
         let request = Request::get("/v1/users").header("authorization", header).extension(caller);
         node.send(request.body(Body::empty()).unwrap()).await.status.as_u16()
     };
