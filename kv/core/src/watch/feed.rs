@@ -3,6 +3,9 @@
 //! A watch reads one page per *turn*. Between turns it is in one of two places. If it has sent all of its events that
 //! the feed has read, it is *parked* in the range index, where it uses no CPU. Otherwise it is *ready*, and waits in
 //! its subscription's queue.
+//!
+//! **The feed waits only under load.** It wakes watches at a limited mean rate, because a socket write costs far more than one
+//! of its events. Beyond that rate, each read and each write covers several revisions.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -12,6 +15,7 @@ use kv_api::KeyRange;
 use kv_api::mvcc::{EventPage, EventQuery, Rejection};
 use parking_lot::{Mutex, MutexGuard};
 use runtime::task::JoinHandle;
+use runtime::time::{Instant, sleep_until};
 use tokio::sync::{Notify, watch};
 
 use super::range_index::RangeIndex;
@@ -24,10 +28,9 @@ use crate::error::Error;
 pub(super) const PROGRESS_BYTES: u64 = kv_machine::CHANGE_LOG_BYTES_DEFAULT / 16;
 pub(super) const READ_EVENTS_MAX: usize = 4096;
 const READ_BYTES_MAX: usize = 1 << 20;
-/// The feed pauses when it has caught up, so that under load each read and each socket write covers many revisions.
-/// A write costs far more than one of its events, so the pause grows with the number of woken watches.
-const PAUSE_MIN: Duration = Duration::from_millis(2);
-const PAUSE_PER_WATCH: Duration = Duration::from_micros(20);
+/// The mean time between two woken watches, at least. It is about twice the CPU time of a watch's turn.
+const WAKE_INTERVAL: Duration = Duration::from_micros(20);
+/// The longest pause that one read causes, and the longest idle time that is saved for a burst.
 const PAUSE_MAX: Duration = Duration::from_millis(25);
 
 pub(super) struct Feed {
@@ -99,9 +102,9 @@ impl Drop for Feed {
 }
 
 async fn run(source: Arc<Source>, state: Arc<Mutex<State>>) {
-    let mut changes_passed = 0;
+    let (mut changes_passed, mut next_read) = (0, Instant::now());
     let failure = loop {
-        match read_next(&source, &state, changes_passed).await {
+        match read_next(&source, &state, changes_passed, &mut next_read).await {
             Ok(passed) => changes_passed = passed,
             // The node lacks some events, for example after it has installed a snapshot. Another node may still have
             // them.
@@ -117,7 +120,13 @@ async fn run(source: Arc<Source>, state: Arc<Mutex<State>>) {
 }
 
 /// Reads and publishes a page. Takes and returns the position within a revision; see [`EventPage::changes_passed`].
-async fn read_next(source: &Source, state: &Mutex<State>, changes_passed: u64) -> Result<u64, Error> {
+/// Each woken watch delays `next_read`, which lies in the past while idle time is saved.
+async fn read_next(
+    source: &Source,
+    state: &Mutex<State>,
+    changes_passed: u64,
+    next_read: &mut Instant,
+) -> Result<u64, Error> {
     let from_revision = state.lock().recent.next_revision();
     source.wait_for_revision(from_revision).await?;
     let revision = source.reader.revision();
@@ -140,10 +149,14 @@ async fn read_next(source: &Source, state: &Mutex<State>, changes_passed: u64) -
     };
     let (has_caught_up, changes_passed) = (page.next_revision > revision, page.changes_passed);
     let woken = state.lock().publish(page, query.with_previous);
-    // Let the woken watches take their turns before the pause starts, because their turns may outlast the pause.
+    let now = Instant::now();
+    let saved = (now - *next_read).min(PAUSE_MAX);
+    *next_read = now + (WAKE_INTERVAL * woken).min(PAUSE_MAX) - saved;
+    // The woken watches take their turns before the next read.
     tokio::task::yield_now().await;
-    if has_caught_up {
-        runtime::time::sleep((PAUSE_PER_WATCH * woken).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+    // Even a timer that is due waits for the next millisecond.
+    if has_caught_up && Instant::now() < *next_read {
+        sleep_until(*next_read).await;
     }
     Ok(changes_passed)
 }

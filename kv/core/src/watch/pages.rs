@@ -19,7 +19,6 @@ use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
 use super::{PAGE_BYTES_MAX, Watches};
-use crate::backend::Backend;
 use crate::error::Error;
 use crate::memory::Reservation;
 
@@ -46,6 +45,12 @@ pub(super) struct PageKey {
     pub(super) format: &'static str,
     pub(super) range: KeyRange,
     pub(super) from: WatchPosition,
+}
+
+impl PageKey {
+    fn position(&self) -> ChangePosition {
+        ChangePosition { revision: self.from.revision, changes_read: self.from.delivered }
+    }
 }
 
 #[derive(Debug)]
@@ -117,11 +122,22 @@ impl Watches {
     }
 
     async fn read_page(&self, key: &PageKey, encoder: Encoder) -> Result<Page, NoPage> {
+        // The other watchers that the feed has woken join this read.
+        tokio::task::yield_now().await;
         let (mut bytes_max, mut memory) = (PAGE_BYTES_MAX, Reservation::default());
+        if let Some(changes) = self.source.backend.kv.changes_recent(&key.range, key.position(), limits(bytes_max))
+            && let Read::Page(page) = encode(changes, key, encoder)?
+        {
+            return Ok(page);
+        }
         loop {
             let (backend, key) = (self.source.backend.clone(), key.clone());
-            // Reading and encoding a page may take milliseconds, which is too long for a runtime thread.
-            let read = runtime::task::spawn_blocking(move || read_and_encode(&backend, &key, encoder, bytes_max)).await;
+            // A read from the disk, or a large change, may take milliseconds, which is too long for a runtime thread.
+            let read = runtime::task::spawn_blocking(move || {
+                let changes = backend.kv.changes(&key.range, key.position(), limits(bytes_max));
+                encode(changes.map_err(|error| backend.machine_error(error))?, &key, encoder)
+            });
+            let read = read.await;
             // The task fails only if the runtime shuts down.
             match read.map_err(|_| Error::stopping())?? {
                 Read::Page(page) => {
@@ -146,11 +162,13 @@ enum Read {
     },
 }
 
-fn read_and_encode(backend: &Backend, key: &PageKey, encoder: Encoder, bytes_max: usize) -> Result<Read, NoPage> {
-    let PageKey { range, from, .. } = key;
-    let position = ChangePosition { revision: from.revision, changes_read: from.delivered };
-    let limits = ScanLimits { items_max: usize::MAX, bytes_max };
-    match backend.kv.changes(range, position, limits).map_err(|error| backend.machine_error(error))? {
+fn limits(bytes_max: usize) -> ScanLimits {
+    ScanLimits { items_max: usize::MAX, bytes_max }
+}
+
+fn encode(changes: Changes, key: &PageKey, encoder: Encoder) -> Result<Read, NoPage> {
+    let (from, position) = (&key.from, key.position());
+    match changes {
         Changes::Compacted { first_revision } => Err(Error::Compacted { first_revision }.into()),
         Changes::TooLarge { bytes } => Ok(Read::TooLarge { bytes }),
         Changes::Page { next, .. } if next == position => Err(NoPage::NoNewRevision),

@@ -18,9 +18,6 @@ use super::{CountedWatch, Cursor, Subscription, Watches};
 use crate::auth::{Need, Principal};
 use crate::error::Error;
 
-/// The minimum time between two reads of a watcher that has caught up, so that under load each read covers many
-/// revisions.
-const READ_INTERVAL_MIN: Duration = Duration::from_millis(5);
 /// The interval at which an idle watch sends its progress.
 pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// The id of the only watch of the subscription.
@@ -36,8 +33,8 @@ pub struct Watcher {
     position: WatchPosition,
     /// The page that was read when the watcher was created.
     first: Option<SharedPage>,
-    /// When the last read reached the current revision, or `None` if it did not.
-    caught_up_at: Option<Instant>,
+    /// Whether the last read has reached the current revision.
+    has_caught_up: bool,
     /// When the client last got its position.
     reported_at: Instant,
     /// The total bytes written to the change log up to the last reported position, as in [`kv_machine::Changes::Page`].
@@ -97,7 +94,7 @@ impl WatchSlot {
             encoder,
             position: position.in_cluster(cluster),
             first: None,
-            caught_up_at: None,
+            has_caught_up: false,
             reported_at: Instant::now(),
             reported_log_bytes: 0,
             page_permit: None,
@@ -155,7 +152,7 @@ impl Watcher {
                     (Box::pin(self.read()).await?, is_progress_due)
                 }
             };
-            self.caught_up_at = page.as_ref().is_none_or(|page| !page.has_more()).then(Instant::now);
+            self.has_caught_up = page.as_ref().is_none_or(|page| !page.has_more());
             if let Some(page) = page {
                 self.position = page.next();
                 is_progress_due |= page.log_bytes().saturating_sub(self.reported_log_bytes) >= PROGRESS_BYTES;
@@ -176,8 +173,9 @@ impl Watcher {
     /// If the watcher has caught up, waits in the feed until its range changes, and skips the revisions in between.
     /// Returns whether it stopped waiting because progress is due.
     async fn wait_for_changes(&mut self) -> Result<bool, Error> {
-        let Some(caught_up_at) = self.caught_up_at else { return Ok(false) };
-        sleep_until(caught_up_at + READ_INTERVAL_MIN).await;
+        if !self.has_caught_up {
+            return Ok(false);
+        }
         // An earlier call may have been cancelled while the watch was scheduled.
         self.leave_feed();
         let (keys, next_revision) = (self.range.clone(), self.position.revision);

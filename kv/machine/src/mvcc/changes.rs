@@ -16,7 +16,7 @@ use super::history::{ChangeRef, History, Record};
 use super::skip::{Skipped, Skipper};
 use crate::state::history::change_log::Segment;
 use crate::state::scan::{ScanLimits, charge_bytes};
-use crate::state::store::{ReadError, Store};
+use crate::state::store::ReadError;
 use crate::tables::record::change_bytes;
 
 /// The maximum number of changes that a page visits in memory, rounded up to a whole revision. The state machine waits
@@ -71,12 +71,12 @@ pub enum Changes {
 
 /// Reads the changes in the range from a position on.
 pub(crate) fn read(
-    store: &Store,
+    history: &History<'_>,
     range: &KeyRange,
     from: ChangePosition,
     limits: ScanLimits,
 ) -> Result<Changes, ReadError> {
-    let state = store.read();
+    let (store, state) = (history.store, history.state()?);
     // Revisions start at 1.
     let from = ChangePosition { revision: from.revision.max(1), ..from }.max(state.first_revision().into());
     let (current, end) = (state.revision, state.change_log.next_number());
@@ -91,10 +91,10 @@ pub(crate) fn read(
     let resumed =
         (from.changes_read > 0).then(|| store.page_ends.get(range, from.revision, from.changes_read)).flatten();
     let segment = resumed.unwrap_or(segment);
-    let (history, mut numbers) = (History { store, may_block: true }, segment.number..end);
+    let mut numbers = segment.number..end;
     let mut page = PageBuilder::new(range, from, limits, segment);
     page.next.changes_read = resumed.map_or(0, |_| from.changes_read);
-    let mut skipper = Skipper::new(&history, range);
+    let mut skipper = Skipper::new(history, range);
     while page.stop.is_none() && !numbers.is_empty() {
         let (skipped, visit_end) = match page.reached.filter(|_| page.recent_changes < RECENT_CHANGES_MAX) {
             Some(reached) => skipper.skip(&mut numbers, reached)?,
@@ -112,7 +112,7 @@ pub(crate) fn read(
         let next = Segment { number: numbers.start, revision: page.next.revision, bytes_before: page.log_bytes };
         store.page_ends.insert(range, page.next.changes_read, next);
     }
-    page.finish(&history, current)
+    page.finish(history, current)
 }
 
 /// Why a page ends before a change.

@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use crate::auth::AuthState;
 use crate::error::KvError;
 use crate::mvcc::changes::{self, ChangePosition, Changes};
+use crate::mvcc::history::History;
 use crate::sessions::Sessions;
 use crate::state::history::retention::HistoryUsage;
 use crate::state::scan::ScanLimits;
@@ -82,8 +83,14 @@ impl KvReader {
         from: impl Into<ChangePosition>,
         limits: ScanLimits,
     ) -> Result<Changes, KvError> {
-        let from = from.into();
-        self.store.repeat_if_removed(|| changes::read(&self.store, range, from, limits))
+        let (from, history) = (from.into(), History { store: &self.store, may_block: true });
+        self.store.repeat_if_removed(|| changes::read(&history, range, from, limits))
+    }
+
+    /// Works like [`changes`](KvReader::changes), but never waits for a disk or a large revision. Returns `None` if it would
+    /// have to wait.
+    pub fn changes_recent(&self, range: &KeyRange, from: ChangePosition, limits: ScanLimits) -> Option<Changes> {
+        changes::read(&History { store: &self.store, may_block: false }, range, from, limits).ok()
     }
 
     /// Returns the number of keys at the current revision.
