@@ -14,6 +14,7 @@
 //! A [`Subscription`] serves many watches in pages of whole revisions, as etcd's API requires. A [`Watcher`] is a
 //! single watch with its own subscription, and its pages may end within a revision.
 
+mod change;
 mod connection;
 mod contact;
 mod feed;
@@ -117,14 +118,6 @@ impl Watches {
     #[cfg(any(test, feature = "testing"))]
     pub fn has_subscriptions(&self) -> bool {
         self.feed.lock().strong_count() > 0
-    }
-
-    /// Waits until the node has applied this revision. This method is cancel-safe.
-    ///
-    /// # Errors
-    /// [`Error::Stopping`] if the node is stopping; [`Error::Partitioned`] if it has lost contact with the leader.
-    pub async fn wait_for_revision(&self, revision: u64) -> Result<(), Error> {
-        self.source.wait_for_revision(revision).await
     }
 
     /// Completes once this node lags by more than the request timeout, although it may still apply entries.

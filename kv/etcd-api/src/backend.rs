@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use consensus_api::restore::fencing_token;
+use kv_api::KeyRange;
 use kv_api::mvcc::{Command, EventPage, EventQuery, Op, Reply};
 use kv_core::Service;
 use kv_core::auth::{Need, Principal};
@@ -88,9 +89,9 @@ impl Store {
         Ok(self.service.read().events(query).await?)
     }
 
-    /// Waits until the store has reached this revision. Cancel-safe.
-    pub(crate) async fn wait_for_revision(&self, revision: u64) -> Result<(), Error> {
-        Ok(self.service.watch().wait_for_revision(revision).await?)
+    /// See [`kv_core::watch::Watches::wait_for_change`].
+    pub(crate) async fn wait_for_change(&self, ranges: &[KeyRange], from_revision: u64) -> Result<u64, Error> {
+        Ok(self.service.watch().wait_for_change(ranges, from_revision).await?)
     }
 }
 

@@ -59,7 +59,7 @@ impl Source {
         Source { backend, reader, signal, contact, lagging_reads }
     }
 
-    /// See [`Watches::wait_for_revision`](super::Watches::wait_for_revision).
+    /// Waits until the node has applied this revision. Fails if the node is stopping, or has lost contact with the leader.
     pub(super) async fn wait_for_revision(&self, revision: u64) -> Result<(), Error> {
         let mut states = self.signal.0.subscribe();
         // The revision at which the node started is never announced, so check the reader too.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use consensus_api::Rejection;
 use kv_api::wire::{FrameReader, WatchEvent, append_frame};
 use kv_api::{Command, Expect, KeyRange, Operation, Txn, WatchPosition};
-use runtime::time::timeout;
+use runtime::time::{Instant, timeout};
 use tokio::task::JoinSet;
 
 use super::watcher::PROGRESS_INTERVAL;
@@ -162,6 +162,56 @@ async fn a_quiet_watch_sends_its_progress_after_many_bytes_elsewhere() {
         let progress = timeout(PROGRESS_INTERVAL / 2, watcher.next()).await.expect("no progress").unwrap();
         assert_eq!(decode(&progress), (vec![], 5 * round));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lone_watcher_gets_each_change_without_a_pause() {
+    let node = WatchFixture::new();
+    let mut watcher = node.watch("k", WatchPosition::before(1)).await.unwrap();
+    for revision in 1..=100 {
+        runtime::time::sleep(Duration::from_millis(1)).await;
+        let began = Instant::now();
+        let (frame, ()) = tokio::join!(watcher.next(), node.put("k", 1));
+        assert_eq!((decode(&frame.unwrap()), began.elapsed()), ((vec![revision], revision), Duration::ZERO));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_busy_watchers_get_several_changes_at_a_time() {
+    const PUTS: u64 = 200;
+    let (node, mut reading) = (WatchFixture::new(), JoinSet::new());
+    for _ in 0..500 {
+        let mut watcher = node.watch("k", WatchPosition::before(1)).await.unwrap();
+        reading.spawn(async move {
+            let mut pages = 0;
+            while watcher.position().revision <= PUTS {
+                pages += u64::from(!decode(&watcher.next().await.unwrap()).0.is_empty());
+            }
+            pages
+        });
+    }
+    for _ in 0..PUTS {
+        node.put("k", 1).await;
+        runtime::time::sleep(Duration::from_millis(1)).await;
+    }
+    let most = reading.join_all().await.into_iter().max().unwrap();
+    assert!(most < PUTS / 4, "{most} pages");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wait_for_a_change_ignores_other_keys_and_misses_no_earlier_change() {
+    let (node, ranges) = (WatchFixture::new(), [KeyRange::key("a"), KeyRange::key("b")]);
+    let writes = async {
+        for key in ["other", "another", "b"] {
+            runtime::time::sleep(Duration::from_millis(100)).await;
+            node.put(key, 1).await;
+        }
+    };
+    let watches = node.service.watch();
+    assert_eq!(tokio::join!(watches.wait_for_change(&ranges, 1), writes).0, Ok(3));
+    assert_eq!(watches.wait_for_change(&ranges, 2).await, Ok(2));
+    assert!(timeout(STEP_TIMEOUT, watches.wait_for_change(&ranges, 4)).await.is_err());
+    assert!(!watches.has_subscriptions());
 }
 
 #[tokio::test]

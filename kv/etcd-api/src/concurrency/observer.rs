@@ -50,13 +50,14 @@ impl Observer {
                     kv: Some(key_value(leader)),
                 });
             }
-            self.queues.store.wait_for_revision(self.next_revision).await?;
-            let current = self.queues.store.revision();
+            self.next_revision = self.queues.store.wait_for_change(&[self.followed_keys()], self.next_revision).await?;
             self.read_events().await?;
-            if self.unsent.is_empty() && self.next_revision > current {
-                self.queues.pause().await;
-            }
         }
+    }
+
+    /// Returns the leader's key, or the whole queue while it is empty.
+    fn followed_keys(&self) -> KeyRange {
+        self.leader.as_ref().map_or_else(|| self.queue.clone(), |(key, _)| KeyRange::key(key.clone()))
     }
 
     /// Reads the leader, and continues at the current revision.
@@ -73,7 +74,7 @@ impl Observer {
 
     async fn read_events(&mut self) -> Result<(), Error> {
         let query = EventQuery {
-            keys: self.leader.as_ref().map_or_else(|| self.queue.clone(), |(key, _)| KeyRange::key(key.clone())),
+            keys: self.followed_keys(),
             from_revision: self.next_revision,
             changes_passed: 0,
             with_previous: false,

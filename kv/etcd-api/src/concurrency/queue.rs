@@ -1,4 +1,4 @@
-//! Waits until a key is the first of its queue.
+//! Waits until a key is the first of its queue. Each waiter follows only the key before its own, so a release wakes one call.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,9 +20,6 @@ use crate::{Client, Error, Need, Store, lease};
 
 /// The maximum number of waiting calls in one service of a node.
 pub const WAITERS_MAX: usize = 4096;
-/// After a change of unrelated keys, each waiting call pauses this long times the number of waiting calls. Together,
-/// the calls then check the store at most 10,000 times per second, regardless of the write rate.
-const PAUSE_PER_WAITER: Duration = Duration::from_micros(100);
 const REMOVAL_INTERVAL: Duration = Duration::from_millis(500);
 /// A call without a lease is granted a new lease with this time to live, as in etcd.
 const TTL_S_DEFAULT: u64 = 60;
@@ -52,12 +49,6 @@ impl Queues {
         let of_user = self.slots_of_users.try_acquire(client.account());
         let slot = of_user.and_then(|of_user| Some((self.slots.clone().try_acquire_owned().ok()?, of_user)));
         slot.ok_or(Error::Busy).inspect_err(|_| Limit::Requests.report())
-    }
-
-    /// Pauses between two checks of the store; see [`PAUSE_PER_WAITER`].
-    pub(super) async fn pause(&self) {
-        // The cast is exact: the value is at most a small constant.
-        runtime::time::sleep(PAUSE_PER_WAITER * (WAITERS_MAX - self.slots.available_permits()) as u32).await;
     }
 
     /// Puts the key for this lease, and waits until the key is first in the queue. An existing key keeps its position.
@@ -107,20 +98,20 @@ impl Queues {
         }
     }
 
-    /// Waits until a key no longer has the create revision that it had at `revision`. It reads no events, so a
+    /// Waits until a key no longer has the create revision that it had at `revision`. It compares the current items, so a
     /// compaction does not affect it.
     async fn wait_for_deletion(&self, keys: [(&Data, u64); 2], mut revision: u64) -> Result<(), Error> {
+        let ranges = keys.map(|(key, _)| KeyRange::key(key.clone()));
         loop {
-            self.store.wait_for_revision(revision + 1).await?;
+            self.store.wait_for_change(&ranges, revision + 1).await?;
             revision = self.store.revision();
-            for (key, create_revision) in keys {
-                let read = Op::Range(Range { keys_only: true, ..Range::new(KeyRange::key(key.clone())) });
+            for (range, (_, create_revision)) in ranges.iter().zip(keys) {
+                let read = Op::Range(Range { keys_only: true, ..Range::new(range.clone()) });
                 let found = only_item(self.store.read(&read).await?);
                 if found.is_none_or(|found| found.item.create_revision != create_revision) {
                     return Ok(());
                 }
             }
-            self.pause().await;
         }
     }
 }

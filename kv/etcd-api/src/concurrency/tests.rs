@@ -117,6 +117,22 @@ async fn waiters_get_the_lock_one_by_one_in_order_of_arrival() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_long_queue_drains_without_a_pause_beside_other_writes() {
+    let (node, mut calls) = (LockFixture::new(), Vec::new());
+    for lease in 1000..1100 {
+        node.test.apply(Command::Lease(LeaseCommand::Grant { lease: LeaseId(lease), ttl_s: 1000 })).unwrap();
+        calls.push(node.lock(lease).await);
+    }
+    let began = runtime::time::Instant::now();
+    for call in calls {
+        let key = call.await.unwrap().unwrap();
+        node.locks.lock(node.test.request(LockRequest { name: key.slice(2..), lease: 1 })).await.unwrap();
+        node.locks.unlock(node.test.request(UnlockRequest { key })).await.unwrap();
+    }
+    assert_eq!(began.elapsed(), Duration::ZERO);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_cancelled_waiter_leaves_and_the_next_still_waits_for_the_holder() {
     let node = LockFixture::new();
     let [holder, cancelled, last] = [node.lock(1).await, node.lock(2).await, node.lock(3).await];
