@@ -177,6 +177,7 @@ impl MultiPaxosProtocol {
         let heartbeat_due = std::mem::take(&mut leader.heartbeat_due);
         let (round, chosen_through, timing) =
             (leader.reads.round(), sender.log.chosen_through(), &sender.config.timing);
+        leader.commit_notice.observe(chosen_through, sender.now);
         let mut lacks_commit = false;
         for (peer, progress) in &mut leader.peers {
             let is_inactive = progress.is_inactive(sender.now, timing);

@@ -271,9 +271,7 @@ impl Leader {
         if self.last_value.as_ref() == Some(&value) {
             self.last_slot = Some(slot);
         }
-        if !matches!(value.payload, Payload::Hedged { id, .. } if id.origin == me) {
-            self.commit_notice.await_index(slot);
-        }
+        self.commit_notice.appended(slot, &value.payload, me);
         Some(value.into_entry(slot, epoch))
     }
 }
@@ -320,6 +318,7 @@ impl QuePaxaProtocol {
         let (decided_through, now) = (self.log.decided_through(), self.now);
         let Some(leader) = &mut self.leader else { return };
         let (mut messages, mut recent, mut is_notice_pending) = (Vec::new(), None, false);
+        leader.commit_notice.observe(decided_through, now);
         for (peer, progress) in &mut leader.recorders {
             let count_before = messages.len();
             while !progress.is_congested(decided_through, self.queries.saturating_sub(CONGESTED_QUERIES))

@@ -150,6 +150,7 @@ impl RaftProtocol {
         }
         let heartbeat_due = std::mem::take(&mut leader.heartbeat_due);
         let (round, commit, timing) = (leader.reads.round(), sender.log.commit(), &sender.config.timing);
+        leader.commit_notice.observe(commit, sender.now);
         let mut lacks_commit = false;
         for (peer, progress) in &mut leader.peers {
             let is_inactive = progress.is_inactive(sender.now, timing);
