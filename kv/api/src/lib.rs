@@ -56,7 +56,7 @@ pub use limits::{
 pub use name::{NAME_BYTES_MAX, ShownName};
 pub use range::KeyRange;
 pub use relation::Relation;
-pub use reply::{Deleted, OperationResult, Reply, SessionLimit, TxnReply, Written};
+pub use reply::{Deleted, DeletedPage, OperationResult, Reply, SessionLimit, TxnReply, Written};
 pub use request::{Batch, Replies, Request};
 pub use scope::Scope;
 pub use session::{SessionId, SessionIdError, SessionInfo, SessionOwner, SessionPage, SessionTag};

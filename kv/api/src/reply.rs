@@ -24,6 +24,18 @@ pub struct Deleted {
     pub revision: u64,
 }
 
+/// The result of deleting the first keys with a prefix.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "DeletePrefixReply"))]
+pub struct DeletedPage {
+    /// The number of deleted keys.
+    pub deleted: u64,
+    /// Whether keys with the prefix may be left, so that the request must be repeated.
+    pub more: bool,
+    /// The revision of the change, or the store's revision if nothing changed.
+    pub revision: u64,
+}
+
 /// The result of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -6,7 +6,9 @@
 use schemars::{JsonSchema, SchemaGenerator};
 
 use crate::protocol::*;
-use crate::{Deleted, ImportReply, ImportRequest, NAME_BYTES_MAX, ScanPage, SessionPage, Txn, TxnReply, Written};
+use crate::{
+    Deleted, DeletedPage, ImportReply, ImportRequest, NAME_BYTES_MAX, ScanPage, SessionPage, Txn, TxnReply, Written,
+};
 
 macro_rules! define {
     ($generator:ident: $($body:ty),+ $(,)?) => { $($generator.subschema_for::<$body>();)+ };
@@ -20,7 +22,7 @@ pub fn define_requests(generator: &mut SchemaGenerator) {
 /// Adds the bodies of all responses, and the events of a watch, to the generator's definitions.
 pub fn define_responses(generator: &mut SchemaGenerator) {
     define!(generator: ErrorReply, Written, Deleted, ScanPage, TxnReply, SessionReply, SessionPage, SessionEndReply);
-    define!(generator: PutData, DeleteData, ProgressData, CompactedData, EndedData);
+    define!(generator: DeletedPage, PutData, DeleteData, ProgressData, CompactedData, EndedData);
     define!(generator: AuthChangeReply, AuthReply, UsersReply, MembersReply, MemberAddedReply, EngineReply, SwitchReply);
     define!(generator: StatusReply, Overview, ReadyReply, CampaignReply, TransferReply, ImportReply, SnapshotReply);
     define!(generator: CompactReply, DefragmentReply, VerifyReply, DigestReply);

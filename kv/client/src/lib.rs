@@ -94,8 +94,8 @@ pub use error::HttpError;
 pub use http::{HttpClient, HttpSession, ReadOptions, Removal, ScanRequest, SnapshotDownload, Value, WriteOptions};
 /// The types that both clients share.
 pub use kv_api::{
-    Change, Compare, Credentials, Deleted, Expect, Grant, Item, KeyRange, Operation, OperationResult, Relation,
-    ScanItem, ScanPage, Scope, Secret, SessionId, SessionInfo, SessionPage, ShownName, Target, Txn, TxnReply, UserRole,
-    WatchPosition, WatchPositionError, Written, protocol, wire,
+    Change, Compare, Credentials, Deleted, DeletedPage, Expect, Grant, Item, KeyRange, Operation, OperationResult,
+    Relation, ScanItem, ScanPage, Scope, Secret, SessionId, SessionInfo, SessionPage, ShownName, Target, Txn, TxnReply,
+    UserRole, WatchPosition, WatchPositionError, Written, protocol, wire,
 };
 pub use tls::{ClientTls, TlsError, TlsFiles};

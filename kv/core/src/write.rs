@@ -10,6 +10,7 @@
 //! and keys, so such a command names its user, and the state machine checks it.
 
 mod checks;
+mod delete_page;
 mod entries;
 mod import;
 mod mvcc;
@@ -35,6 +36,7 @@ use crate::space::SpaceMonitor;
 use entries::{Entries, Proposed};
 
 pub use checks::Checked;
+pub use delete_page::DELETED_KEYS_MAX;
 pub use entries::EntrySize;
 pub use kv_machine::{SESSION_REPLIES_MAX, SESSION_TTL_MS_DEFAULT};
 pub use mvcc::MvccWriter;

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
-use kv_client::protocol::Consistency;
 use kv_client::{
     Compare, Data, Expect, HttpError, HttpSession, Operation, OperationResult, ScanItem, ScanPage, ScanRequest,
     SessionId, Txn, WriteOptions, Written,
@@ -26,8 +25,6 @@ use crate::error::CliError;
 
 /// The maximum number of bytes read from standard input. It exceeds the largest value that a node accepts.
 const STDIN_BYTES_MAX: u64 = 64 << 20;
-/// The maximum number of keys that one transaction removes. A node accepts up to 128 operations.
-const DELETES_PER_TXN: usize = 100;
 
 #[derive(Args, Clone, Debug)]
 #[group(id = "condition", multiple = false)]
@@ -223,27 +220,17 @@ pub(crate) async fn delete(arguments: DeleteArgs, context: &CommandContext) -> R
     if reply.deleted { Ok(()) } else { Err(key_not_found(&key)) }
 }
 
-/// Removes the keys in several transactions. The removal as a whole is not atomic: a key that is created meanwhile may
-/// stay.
+/// Removes the keys one page at a time. The removal as a whole is not atomic: a key that is created meanwhile may stay.
 async fn delete_prefix(prefix: Bytes, session: Option<SessionId>, context: &CommandContext) -> Result<(), CliError> {
     // The counter is outside the closure, because the prompt calls the closure again if its session has expired.
     let deleted = Cell::new(0_u64);
     let delete_all = async |session: &HttpSession, _: Duration| -> Result<(), HttpError> {
-        let request = ScanRequest { prefix: Some(prefix.clone()), ..ScanRequest::default() };
-        let mut scan = context.client.scan_all(request, context.read(Consistency::Linearizable));
         loop {
-            let mut txn = Txn::new();
-            while txn.then.len() < DELETES_PER_TXN
-                && let Some(found) = scan.next().await?
-            {
-                txn = txn.then(Operation::delete(found.key));
-            }
-            if txn.then.is_empty() {
+            let page = session.delete_prefix(&prefix, context.timeout()).await?;
+            deleted.set(deleted.get() + page.deleted);
+            if !page.more {
                 return Ok(());
             }
-            let reply = session.txn(&txn, context.timeout()).await?;
-            let existed = |result: &&OperationResult| matches!(result, OperationResult::Deleted { deleted: true });
-            deleted.set(deleted.get() + reply.results.iter().filter(existed).count() as u64);
         }
     };
     context.write(session, delete_all).await?;

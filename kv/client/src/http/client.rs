@@ -29,6 +29,7 @@ const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'
 
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 
+pub(crate) const KEYS_PATH: &str = "/v1/kv";
 pub(crate) const TXN_PATH: &str = "/v1/txn";
 /// The suffix that turns a key's path into the path for an append.
 pub(crate) const APPEND: &str = "/append";
@@ -155,7 +156,7 @@ impl HttpClient {
 
     /// Reads one page of a range.
     pub async fn scan(&self, request: &ScanRequest, options: ReadOptions) -> Result<ScanPage, HttpError> {
-        let mut path_and_query = String::from("/v1/kv");
+        let mut path_and_query = KEYS_PATH.to_owned();
         for (name, bytes) in
             [(PREFIX_PARAMETER, &request.prefix), (START_PARAMETER, &request.start), (END_PARAMETER, &request.end)]
         {

@@ -16,17 +16,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::Method;
-use kv_api::{Deleted, SessionId, SessionPage, Txn, TxnReply, Written};
+use kv_api::{Deleted, DeletedPage, SessionId, SessionPage, Txn, TxnReply, Written};
 use parking_lot::Mutex;
 use runtime::time::{Instant, since_boot, sleep};
 
 use super::call::Retry;
-use super::client::{APPEND, HttpClient, ReadOptions, TXN_PATH, WriteOptions, key_path, push_parameter};
+use super::client::{APPEND, HttpClient, KEYS_PATH, ReadOptions, TXN_PATH, WriteOptions, key_path, push_parameter};
 use super::endpoints::ROUND_BACKOFF;
 use super::failures::millis;
 use crate::error::HttpError;
 use crate::protocol::{
-    AFTER_PARAMETER, CONSISTENCY_PARAMETER, ErrorCode, SessionEndReply, SessionReply, SessionRequest,
+    AFTER_PARAMETER, CONSISTENCY_PARAMETER, ErrorCode, PREFIX_PARAMETER, SessionEndReply, SessionReply, SessionRequest,
 };
 use crate::session_lifetime::{RENEWALS_PER_TTL, lifetime_min};
 use consensus_api::session::SessionNumbers;
@@ -253,6 +253,13 @@ impl HttpSession {
     /// Removes a key; see [`HttpClient::delete`].
     pub async fn delete(&self, key: &[u8], options: WriteOptions) -> Result<Deleted, HttpError> {
         self.client.write(Method::DELETE, key_path(key)?, Bytes::new(), options, Some(&self.tag())).await
+    }
+
+    /// Removes about the first 10,000 keys with a prefix, atomically. Call it again while the reply has `more`.
+    pub async fn delete_prefix(&self, prefix: &[u8], timeout: Duration) -> Result<DeletedPage, HttpError> {
+        let mut path = KEYS_PATH.to_owned();
+        push_parameter(&mut path, PREFIX_PARAMETER, prefix);
+        self.client.json(Retry::Deduplicated, Method::DELETE, path, None::<&()>, timeout, Some(&self.tag())).await
     }
 
     /// Runs a transaction; see [`HttpClient::txn`].

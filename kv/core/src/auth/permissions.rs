@@ -221,7 +221,10 @@ fn check_command(user: &Rights<'_>, command: &Command) -> Result<(), AuthError> 
             txn.compare.iter().try_for_each(|compare| check_key(user, Read, &compare.key))?;
             txn.then.iter().chain(&txn.otherwise).try_for_each(|operation| check_operation(user, operation))
         }
-        Command::Mvcc(_) => Err(AuthError::MissingRole(Grant::CLUSTER_ADMIN)),
+        Command::Mvcc(command) => match &**command {
+            mvcc::Command::Op(op @ Op::DeleteRange(_)) => check_op(user, op),
+            _ => Err(AuthError::MissingRole(Grant::CLUSTER_ADMIN)),
+        },
         Command::OpenSession { .. } => Ok(()),
         Command::KeepAlive { session, .. } | Command::CloseSession { session } => check_session(user, *session),
     }

@@ -17,6 +17,7 @@ mod admin;
 mod conditions;
 mod context;
 mod deadline;
+mod delete_prefix;
 mod engine;
 mod errors;
 mod event_stream;

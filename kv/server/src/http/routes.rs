@@ -10,8 +10,8 @@ use axum::routing::{MethodFilter, MethodRouter, on};
 use super::access::{RouteHandler, guard};
 use super::context::{Context, SharedContext};
 use super::{
-    admin, engine, health, import, kv, members, metrics, openapi, overview, page, scan, sessions, snapshot, txn, users,
-    watch,
+    admin, delete_prefix, engine, health, import, kv, members, metrics, openapi, overview, page, scan, sessions,
+    snapshot, txn, users, watch,
 };
 
 /// One HTTP method on one path. `GET` includes `HEAD`.
@@ -68,6 +68,7 @@ pub(super) fn operations() -> Vec<Operation> {
         operation(Delete, "/v1/kv/{key}", kv::delete),
         operation(Post, "/v1/kv/{key}/append", kv::append),
         operation(Get, "/v1/kv", scan::scan),
+        operation(Delete, "/v1/kv", delete_prefix::delete_prefix),
         operation(Post, "/v1/txn", txn::txn),
         operation(Get, "/v1/watch", watch::watch),
         operation(Post, "/v1/sessions", sessions::open),

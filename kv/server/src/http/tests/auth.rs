@@ -97,6 +97,7 @@ async fn every_route_is_denied_unless_it_is_listed() {
     let without_roles = node.enable_auth().await.add("ada", &[]).await;
     for operation in routes::operations() {
         let line = format!("{} {}", format!("{:?}", operation.method).to_uppercase(), document::filled(operation.path));
+        let line = if line == "DELETE /v1/kv" { line + "?prefix=k" } else { line };
         let body = match &*line {
             "POST /v1/txn" => r#"{"then":[{"op":"get","key":"aw=="}]}"#,
             "POST /v1/auth" => r#"{"action":"disable"}"#,
@@ -110,6 +111,22 @@ async fn every_route_is_denied_unless_it_is_listed() {
         }
     }
     assert!(node.get("/v1/status").await.header("www-authenticate").starts_with("Bearer"));
+}
+
+#[tokio::test]
+async fn deleting_a_prefix_needs_the_role_to_write_all_of_it_and_a_session_of_the_user() {
+    let node = HttpFixture::new();
+    let root = node.enable_auth().await;
+    let ada = root.add("ada", &[("write", "app/")]).await;
+    assert_eq!(ada.status("PUT /v1/kv/app/k").await, 200);
+    assert_eq!(ada.status("DELETE /v1/kv?prefix=app").await, 403);
+    for (owner, status) in [(&root, 409), (&ada, 200)] {
+        assert_eq!(root.status("GET /v1/kv/app/k").await, 200);
+        let opened = owner.ask("POST /v1/sessions", &[], "").await.json();
+        let session = [("quorate-session", opened["session"].as_str().unwrap()), ("quorate-request", "1")];
+        assert_eq!(ada.ask("DELETE /v1/kv?prefix=app/", &session, "").await.status, status);
+    }
+    assert_eq!(root.status("GET /v1/kv/app/k").await, 404);
 }
 
 #[tokio::test]

@@ -156,7 +156,7 @@ async fn every_documented_operation_exists() {
     for (path, allowed) in [
         ("/v1/kv/k", "DELETE GET HEAD PUT"),
         ("/v1/kv/k/append", "DELETE GET HEAD POST PUT"),
-        ("/v1/kv", "GET HEAD"),
+        ("/v1/kv", "DELETE GET HEAD"),
         ("/v1/txn", "POST"),
         ("/v1/watch", "GET HEAD"),
         ("/v1/sessions", "GET HEAD POST"),
@@ -300,6 +300,7 @@ async fn real_responses_fit_their_schemas() {
     document.check(document.schema("TxnRequest"), &txn);
     check("TxnReply", node.post("/v1/txn", txn.to_string()).await.ok());
     check("DeleteReply", node.delete("/v1/kv/k2").await.ok());
+    check("DeletePrefixReply", node.delete("/v1/kv?prefix=l").await.ok());
     check("StatusReply", node.get("/v1/status").await.ok());
     check("VerifyReply", node.post("/v1/verify", "").await.ok());
     check("CompactReply", node.post("/v1/compact", "").await.ok());

@@ -4,6 +4,7 @@
 
 mod auth;
 mod conditions;
+mod delete_prefix;
 mod document;
 mod engine;
 mod failures;
