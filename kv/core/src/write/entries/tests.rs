@@ -25,8 +25,12 @@ fn written(version: u64) -> Result<Reply, Error> {
 /// Runs `writes` while another entry is in progress, so that they wait for a shared entry.
 async fn behind_an_entry<R>(log: &FakeLog, service: &crate::Service, writes: impl Future<Output = R>) -> R {
     let gate = log.gate.lock().await;
-    let first =
-        service.write().entries.propose(0, log.kv.auth(), vec![put(Expect::Any).0.into()], Instant::now() + TIMEOUT);
+    let first = service.write().entries.propose(
+        Flow::default(),
+        log.kv.auth(),
+        vec![put(Expect::Any).0.into()],
+        Instant::now() + TIMEOUT,
+    );
     let (mut first, mut writes) = (Box::pin(first), Box::pin(writes));
     assert!(futures_util::poll!(&mut first).is_pending());
     let _ = (log.batches.lock().pop(), log.timeouts.lock().pop());
