@@ -227,10 +227,6 @@ impl Listener {
                     runtime.spawn(until_evicted(Box::pin(serving), counted, slot));
                 }
             }
-            // An evicted connection frees its memory only when its task runs, which a burst of new tasks would delay.
-            if anonymous.is_half_used() {
-                tokio::task::yield_now().await;
-            }
         }
         stopping.send_replace(());
         // Each connection holds a receiver, so `closed` completes when all connections are closed.
@@ -253,6 +249,8 @@ async fn until_evicted(serving: impl Future<Output = ()>, counted: Arc<Connectio
         () = counted.evicted() => tracing::debug!("connection evicted"),
         () = serving => {}
     }
+    // A request may outlive its connection, and must not keep the other connections from reading.
+    counted.release_memory();
 }
 
 /// Accepts the next connection, and then waits for a free slot. If it took the slot first, an idle port could hold the

@@ -40,10 +40,6 @@ impl AnonymousLimit {
         AnonymousLimit { total: 0, total_max, usual, addresses: HashMap::new() }
     }
 
-    pub(super) fn is_half_used(&self) -> bool {
-        self.total > self.total_max / 2
-    }
-
     /// Adds to what a connection holds. Beyond the limit, this evicts connections, possibly including this connection.
     /// Returns whether the limit was exceeded.
     pub(super) fn add(&mut self, address: IpAddr, id: u64, amount: usize, eviction: &Arc<Notify>) -> bool {

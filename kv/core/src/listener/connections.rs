@@ -191,6 +191,15 @@ impl Connection {
         self.charge.get().inspect(|charge| charge.add(bytes));
     }
 
+    pub(super) fn release_memory(&self) {
+        self.charge.get().inspect(|charge| charge.release());
+    }
+
+    /// Returns whether the memory budget lets the connection read.
+    pub(super) fn poll_room(&self, context: &Context<'_>) -> Poll<()> {
+        self.charge.get().map_or(Poll::Ready(()), |charge| charge.poll_room(context))
+    }
+
     /// Counts a request of an account as in progress until the returned guard is dropped.
     ///
     /// # Errors
@@ -245,7 +254,7 @@ impl Connection {
             0 => {
                 let of_connection = self.all.busy_of_users.try_acquire(account).ok_or(USER_AT_LIMIT)?;
                 self.become_busy()?;
-                self.charge.get().inspect(|charge| charge.release());
+                self.release_memory();
                 *self.user_permit.lock() = of_connection;
             }
             1..OWN_REQUESTS => {}

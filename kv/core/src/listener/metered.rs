@@ -1,10 +1,11 @@
 //! A socket that counts its traffic, for the [budget](super::anonymous_memory) of anonymous connections and for metrics.
 
+use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use runtime::net::TcpStream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -25,6 +26,14 @@ pub(super) struct Metered {
 impl Metered {
     pub(super) fn new(socket: TcpStream, connection: Arc<Connection>, is_etcd: bool) -> Metered {
         Metered { socket, connection, traffic: Traffic { may_be_http2: is_etcd, ..Traffic::default() }, is_etcd }
+    }
+
+    /// Waits until the connection has sent its first byte and may allocate its buffers. Returns `None` if it has closed.
+    pub(super) async fn first_byte(&mut self) -> Option<u8> {
+        let mut first = [0];
+        self.socket.peek(&mut first).await.ok().filter(|read| *read == 1)?;
+        poll_fn(|context| self.connection.poll_room(context)).await;
+        Some(first[0])
     }
 
     fn count(&mut self, received: usize, sent: usize, is_blocked: bool) {
@@ -54,6 +63,7 @@ impl AsyncRead for Metered {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        ready!(self.connection.poll_room(context));
         let before = buffer.filled().len();
         Pin::new(&mut self.socket)
             .poll_read(context, buffer)

@@ -56,10 +56,9 @@ impl TlsPolicy {
     pub(super) async fn accept(&self, mut stream: Metered) -> Option<Opened> {
         let peer = stream.socket.peer_addr().ok()?;
         let (address, port) = (peer.ip().to_canonical(), peer.port());
-        let mut first = [0];
-        stream.socket.peek(&mut first).await.ok().filter(|read| *read == 1)?;
+        let first = stream.first_byte().await?;
         let certificates = match &self.certificates {
-            Some(certificates) if first == [HANDSHAKE_RECORD] => certificates,
+            Some(certificates) if first == HANDSHAKE_RECORD => certificates,
             _ if self.is_required => {
                 let message = if self.api == Api::Native { NATIVE_PORT } else { HTTPS_REQUIRED };
                 close_with(&mut stream, bad_request(message).as_bytes()).await;
