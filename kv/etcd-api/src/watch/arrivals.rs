@@ -1,4 +1,4 @@
-//! Groups the requests of a watch stream that have arrived together, so that they can share one read barrier.
+//! Groups the requests of a watch stream that have arrived together, so that they share a read barrier and a write.
 //!
 //! **All requests of a group have arrived before its first request is handled.** A barrier that one of them starts therefore
 //! covers every write that was acknowledged before any of them was sent.
@@ -15,7 +15,7 @@ use crate::server::STREAMED_BYTES_MAX;
 
 pub(super) struct Arrival {
     pub(super) request: Result<WatchRequest, Status>,
-    pub(super) begins_group: bool,
+    pub(super) ends_group: bool,
 }
 
 /// Returns the requests in their order, and waits for none to fill a group. The result never ends, because watches outlive the
@@ -30,9 +30,11 @@ pub(super) fn arrivals(requests: Requests) -> impl Stream<Item = Arrival> + Unpi
             && let Poll::Ready(Some(request)) = requests.poll_next_unpin(context)
         {
             bytes += size_of::<Arrival>() + request.as_ref().map_or(0, Message::encoded_len);
-            group.push(Arrival { request, begins_group: group.is_empty() });
+            group.push(Arrival { request, ends_group: false });
         }
-        if group.is_empty() { Poll::Pending } else { Poll::Ready(Some(group)) }
+        let Some(last) = group.last_mut() else { return Poll::Pending };
+        last.ends_group = true;
+        Poll::Ready(Some(group))
     });
     groups.flat_map(stream::iter)
 }

@@ -110,22 +110,30 @@ impl WatchStream {
         let mut arrivals = arrivals(requests);
         let interval = self.store.service.settings().progress_interval;
         let mut timer = runtime::time::interval_at(Instant::now() + interval, interval);
+        let mut is_within_group = false;
         while let Ok(space) = sender.reserve().await {
-            let mut request = None;
+            let mut request = Ok(None);
             tokio::select! {
                 biased;
                 _ = timer.tick() => self.wake_quiet_watches(),
                 Some(next) = arrivals.next() => {
-                    self.has_passed_barrier &= !next.begins_group;
-                    request = next.request?.request;
+                    self.has_passed_barrier &= std::mem::replace(&mut is_within_group, !next.ends_group);
+                    request = next.request.map(|request| request.request);
                 }
                 () = self.feed.wait_for_turn() => {}
                 () = self.feed.wait_for_revision(self.progress_revision) => {}
             }
-            self.fill_batch(request).await.map_err(|error| final_error(error, self.requires_leader))?;
-            if !self.batch.responses.is_empty() {
+            let outcome = match request {
+                Ok(request) => {
+                    self.fill_batch(request).await.map_err(|error| final_error(error, self.requires_leader).into())
+                }
+                Err(status) => Err(status),
+            };
+            let may_grow = is_within_group && outcome.is_ok() && self.batch.bytes < PAGE_BYTES_MAX;
+            if !may_grow && !self.batch.responses.is_empty() {
                 space.send(std::mem::take(&mut self.batch));
             }
+            outcome?;
         }
         Ok(())
     }
