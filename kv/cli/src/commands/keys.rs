@@ -2,6 +2,7 @@
 //!
 //! Keys and values are bytes. `get` writes a value unchanged into a pipe, and escapes binary values on a terminal.
 
+use std::borrow::Cow;
 use std::cell::Cell;
 use std::ffi::OsString;
 use std::io::{self, Read};
@@ -268,11 +269,12 @@ pub(crate) async fn scan(arguments: ScanArgs, context: &CommandContext) -> Resul
     type Render = fn(&[u8]) -> String;
     let (full, short): (Render, Render) = if arguments.hex { (hex, hex) } else { (readable, shown) };
     let all = read(arguments, context).await?;
+    if !context.connection.json && !output::is_terminal() {
+        return output::write_all(all.items.iter().flat_map(|found| {
+            [full(&found.key).into(), Cow::from("\t"), full(&found.item.value).into(), Cow::from("\n")]
+        }));
+    }
     context.print(&all, || {
-        if !output::is_terminal() {
-            let lines = all.items.iter().map(|item| format!("{}\t{}\n", full(&item.key), full(&item.item.value)));
-            return lines.collect();
-        }
         let rows = all.items.iter().map(|ScanItem { key, item }| {
             format!("{}\t{}\t{}\t{}", full(key), short(&item.value), item.version, item.mod_revision)
         });

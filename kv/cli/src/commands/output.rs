@@ -3,7 +3,7 @@
 //! `anstream` removes the colours if standard output is not a terminal, or if `NO_COLOR` is set.
 
 use std::fmt::Display;
-use std::io::{self, ErrorKind, IsTerminal, Write};
+use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
 
 use anstyle::{AnsiColor, Style};
 use tabwriter::TabWriter;
@@ -15,6 +15,8 @@ pub(crate) const DIM: Style = Style::new().dimmed();
 pub(crate) const GOOD: Style = AnsiColor::Green.on_default();
 pub(crate) const BAD: Style = AnsiColor::Red.on_default();
 pub(crate) const PLAIN: Style = Style::new();
+/// The capacity of a pipe on Linux.
+const PIPE_BYTES: usize = 64 << 10;
 
 /// Wraps `text` in the ANSI escape sequences of `style`. [`line()`] removes them if standard output has no colours.
 pub fn paint(style: Style, text: impl Display) -> String {
@@ -28,6 +30,13 @@ pub fn paint(style: Style, text: impl Display) -> String {
 pub fn write(bytes: &[u8]) -> Result<(), CliError> {
     let mut stdout = io::stdout().lock();
     is_read(stdout.write_all(bytes).and_then(|()| stdout.flush())).map(drop)
+}
+
+/// Works like [`write()`] for the parts of a long text, which never exists as a whole.
+pub(crate) fn write_all(mut parts: impl Iterator<Item = impl AsRef<str>>) -> Result<(), CliError> {
+    let mut stdout = BufWriter::with_capacity(PIPE_BYTES, io::stdout().lock());
+    is_read(parts.try_for_each(|part| stdout.write_all(part.as_ref().as_bytes())).and_then(|()| stdout.flush()))
+        .map(drop)
 }
 
 /// Writes text to standard output, and adds a line feed unless the text ends with one.
