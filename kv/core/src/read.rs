@@ -344,6 +344,9 @@ impl Reader {
         id: LeaseId,
         with_keys: bool,
     ) -> Result<(Option<LeaseInfo>, Reservation), Error> {
+        if !with_keys && let Some(lease) = self.backend.kv.try_lease(id) {
+            return Ok((lease, Reservation::default()));
+        }
         let read = move |kv: &KvReader| kv.lease(id, with_keys);
         let bytes_of = |lease: &Option<LeaseInfo>| {
             lease.iter().flat_map(|lease| &lease.keys).map(|key| key.len().max(size_of::<Data>())).sum()

@@ -13,6 +13,11 @@ impl KvReader {
         self.read_leases(|leases, now| leases.info(id, with_keys, now))
     }
 
+    /// Works like [`lease`](KvReader::lease) without the keys, but returns `None` while the sessions are locked. Never waits.
+    pub fn try_lease(&self, id: LeaseId) -> Option<Option<LeaseInfo>> {
+        self.sessions.try_lock().map(|sessions| sessions.leases.info(id, false, sessions.timers.now()))
+    }
+
     /// Returns the ids of all leases, in ascending order.
     pub fn leases(&self) -> Vec<LeaseId> {
         self.read_leases(|leases, _| leases.ids().collect())
