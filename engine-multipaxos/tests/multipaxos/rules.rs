@@ -100,11 +100,15 @@ fn without_new_entries_the_commit_index_is_sent_by_itself() {
     node.sent();
     node.receive(2, accepted(ballot(1, 1), &[(1, 1)], 0));
     node.sync();
-    node.tick(2);
-    assert_eq!(node.sent(), []);
+    let notices = |chosen_through| [2, 3].map(|peer| (peer, heartbeat(ballot(1, 1), chosen_through, 1)));
+    assert_eq!(node.sent(), notices(1), "the log was idle before");
+    node.propose(2);
+    node.sent();
+    node.receive(2, accepted(ballot(1, 1), &[(2, 2)], 0));
+    node.sync();
+    assert_eq!(node.sent(), [], "the slot has followed its predecessor without a rest");
     node.tick(1);
-    let round = 1;
-    assert_eq!(node.sent(), [2, 3].map(|peer| (peer, heartbeat(ballot(1, 1), 1, round))));
+    assert_eq!(node.sent(), notices(2));
 }
 
 /// The first and last slot of each Accept sent to node 2.

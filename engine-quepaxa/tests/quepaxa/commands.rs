@@ -112,6 +112,7 @@ fn a_read_waits_for_a_slot_that_only_the_failed_leader_knew_to_be_decided() {
     for (reader, cache_bytes_max) in [(2, 1 << 20), (3, 1 << 20), (2, 0), (3, 0)] {
         let mut cluster = three_voters_with(|config| config.limits.cache_bytes_max = cache_bytes_max);
         cluster.paused = [2].into();
+        cluster.loses = Box::new(|_, _, message| matches!(&message.body, Body::RecordRun(run) if run.is_empty()));
         cluster.node(1).propose(1);
         cluster.settle();
         assert_eq!([1, 2, 3].map(|id| cluster.node(id).commit()), [2, 1, 1]);

@@ -185,8 +185,7 @@ fn without_new_entries_the_commit_index_is_sent_by_itself_and_acknowledged_once(
     node.sync();
     node.sent();
     node.receive(2, matched(1, 1, 2));
-    node.tick(2);
-    assert_eq!(node.sent(), []);
+    assert_eq!(node.sent(), [], "the entry has followed its predecessor without a rest");
     node.tick(1);
     let heartbeats = node.sent_to(2);
     assert!(

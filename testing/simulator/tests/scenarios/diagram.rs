@@ -67,7 +67,8 @@ fn the_totals_count_only_what_follows_the_setup() {
     for run in data_of(&page_of(script)).1 {
         let totals = &run["totals"];
         let counts = ["messages", "syncs", "entries_written"].map(|name| totals[name].as_u64().unwrap());
-        assert_eq!(counts, [4, 3, 3]);
+        // Each follower gets the entry, acknowledges it, and gets the commit index.
+        assert_eq!(counts, [6, 3, 3]);
         // The entry travels, is synced, and its acknowledgement returns.
         assert_eq!(totals["next_commit"]["after_us"], 2000 + 1000 + 2000);
         assert_eq!(run["nodes"][0]["role"], "leader");
