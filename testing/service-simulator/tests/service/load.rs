@@ -199,7 +199,19 @@ async fn a_quiet_client_is_served_beside_a_flood(engine: &str) {
     }
 }
 
+/// The links carry 30 of the 120 large puts per second. HTTP needs a connection for each put that waits.
+async fn floods_of_all_apis_get_equal_shares(engine: &str) {
+    let (cluster, [leader, ..]) = start_with_links(engine, MILLISECOND, Some(500_000)).await;
+    let floods = APIS.map(async |api| {
+        let outcomes = AnyClient::connect(api, &cluster, leader).await.offer(400, 10 * SECOND, 16_000).await;
+        outcomes.iter().flatten().count()
+    });
+    let served = join_all(floods).await;
+    assert!(served.iter().all(|served| *served >= 10 * 30 / 3 * 8 / 10), "{served:?} for {APIS:?}");
+}
+
 with_each_engine!(
+    floods_of_all_apis_get_equal_shares,
     a_quiet_client_is_served_beside_a_flood,
     a_timeout_during_a_cut_does_not_limit_a_later_burst,
     an_impatient_client_delays_no_other_client,
