@@ -86,7 +86,7 @@ pub enum Command {
         /// The session to close.
         session: SessionId,
     },
-    /// Runs a multi-version command. Only nodes propose it, on behalf of clients of etcd's API.
+    /// Runs a multi-version command. Only nodes propose it, for clients of etcd's API and to delete a prefix.
     Mvcc(Box<mvcc::Command>),
 }
 

@@ -30,7 +30,7 @@ pub struct Deleted {
 pub struct DeletedPage {
     /// The number of deleted keys.
     pub deleted: u64,
-    /// Whether keys with the prefix may be left, so that the request must be repeated.
+    /// Whether the page has ended before the last key with the prefix, so that another request must follow.
     pub more: bool,
     /// The revision of the change, or the store's revision if nothing changed.
     pub revision: u64,

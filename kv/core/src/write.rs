@@ -36,7 +36,7 @@ use crate::space::SpaceMonitor;
 use entries::{Entries, Proposed};
 
 pub use checks::Checked;
-pub use delete_page::DELETED_KEYS_MAX;
+pub use delete_page::{DELETED_PAGE, deleted_page};
 pub use entries::EntrySize;
 pub use kv_machine::{SESSION_REPLIES_MAX, SESSION_TTL_MS_DEFAULT};
 pub use mvcc::MvccWriter;

@@ -255,7 +255,7 @@ impl HttpSession {
         self.client.write(Method::DELETE, key_path(key)?, Bytes::new(), options, Some(&self.tag())).await
     }
 
-    /// Removes about the first 10,000 keys with a prefix, atomically. Call it again while the reply has `more`.
+    /// Removes the first page of the keys with a prefix, atomically. Call it again while the reply has `more`.
     pub async fn delete_prefix(&self, prefix: &[u8], timeout: Duration) -> Result<DeletedPage, HttpError> {
         let mut path = KEYS_PATH.to_owned();
         push_parameter(&mut path, PREFIX_PARAMETER, prefix);

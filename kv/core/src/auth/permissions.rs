@@ -222,7 +222,8 @@ fn check_command(user: &Rights<'_>, command: &Command) -> Result<(), AuthError> 
             txn.then.iter().chain(&txn.otherwise).try_for_each(|operation| check_operation(user, operation))
         }
         Command::Mvcc(command) => match &**command {
-            mvcc::Command::Op(op @ Op::DeleteRange(_)) => check_op(user, op),
+            // A node deletes a prefix in this way. Only a command that names its user may use a lease.
+            mvcc::Command::Op(op) if op.leases().is_empty() => check_op(user, op),
             _ => Err(AuthError::MissingRole(Grant::CLUSTER_ADMIN)),
         },
         Command::OpenSession { .. } => Ok(()),

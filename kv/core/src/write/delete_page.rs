@@ -1,20 +1,32 @@
-//! Deletes the keys of a range one page at a time, so that no command holds up the state machine for long.
+//! Deletes the keys of a range one page at a time, so that neither the state machine nor a watch has to take much at once.
+//!
+//! **Every copy of a request in a session gets the same result**, although each copy chooses its own page. So the form of the
+//! command, and with it the stored reply, tells whether keys are left:
+//!
+//! | the page is | the command is |
+//! | --- | --- |
+//! | empty | an empty native transaction, which does not count as a use of etcd's API |
+//! | the rest of the range | a range delete |
+//! | a part of the range | a transaction with a range delete |
 
 use std::time::Duration;
 
-use kv_api::mvcc::{Command, DeleteRange, Op, Outcome, Range};
-use kv_api::{KeyRange, Reply, Request, SessionTag};
+use kv_api::mvcc::{self, DeleteRange, Op, Outcome, Txn};
+use kv_api::protocol::Consistency;
+use kv_api::{Command, DeletedPage, KeyRange, Reply, Request, SessionTag};
+use kv_machine::ScanLimits;
+use runtime::time::Instant;
 
 use super::Writer;
 use crate::auth::{Need, Principal};
 use crate::error::Error;
 
-/// The number of keys in a page. A node deletes them in about 10 ms, and even the longest keys are within the limit of a command.
-pub const DELETED_KEYS_MAX: u64 = 10_000;
+/// The limits of a page. A node deletes it in about 10 ms, and its events with their previous values fit into the 4 MiB that
+/// gRPC clients accept by default.
+pub const DELETED_PAGE: ScanLimits = ScanLimits { items_max: 10_000, bytes_max: 3 << 19 };
 
 impl Writer {
-    /// Deletes about the first [`DELETED_KEYS_MAX`] keys of a range atomically. Returns the state machine's reply, and whether
-    /// keys may be left.
+    /// Deletes the first [page](DELETED_PAGE) of a range atomically. Pass the reply to [`deleted_page`].
     ///
     /// # Errors
     /// [`Error::Mvcc`] if a bound is empty or too long, and the errors of [`Writer::execute`]. The principal needs the role to
@@ -25,34 +37,43 @@ impl Writer {
         keys: KeyRange,
         session: Option<SessionTag>,
         timeout: Duration,
-    ) -> Result<(Reply, bool), Error> {
-        let whole = delete(keys.clone());
+    ) -> Result<Reply, Error> {
+        let (deadline, whole) = (Instant::now() + timeout, delete(keys.clone()));
         whole.check(&self.backend.settings.limits)?;
+        self.reader.barrier(Consistency::Linearizable, timeout).await?;
         self.auth.authorize(principal, Need::Op(&whole)).await?;
-        // This read may be stale, since it only chooses the size of the page.
-        let first = Range { limit: Some(DELETED_KEYS_MAX + 1), keys_only: true, ..Range::new(keys.clone()) };
-        let (first, _) = self.reader.execute_for(principal, &Op::Range(first)).await?;
-        let Outcome::Range { items, .. } = first.outcome else { unreachable!("a range returned {first:?}") };
-        // The cast is exact.
-        let end = items.into_iter().nth(DELETED_KEYS_MAX as usize).map(|after| after.key).or(keys.end.clone());
-        let checked = self.check_mvcc(Command::Op(delete(KeyRange { end, ..keys.clone() }))).await?;
-        let request = Request { session, ..checked.into_request() };
-        let reply = self.propose(principal, vec![request], runtime::time::Instant::now() + timeout).await.remove(0)?;
-        let has_more = match &reply {
-            Reply::Mvcc(outcome) => {
-                self.may_have_keys(keys, outcome.as_ref().as_ref().map_err(|it| *it)?.revision).await
-            }
-            _ => true,
+        let range = keys.clone();
+        let op = match self.reader.state(move |kv| kv.page_extent(&range, DELETED_PAGE)).await? {
+            (0, _) => None,
+            (_, None) => Some(whole),
+            (_, end) => Some(Op::Txn(Txn { then: vec![delete(KeyRange { end, ..keys })], ..Txn::default() })),
         };
-        Ok((reply, has_more))
+        let command = match op {
+            Some(op) => self.check_mvcc(mvcc::Command::Op(op)).await?.into_request().command,
+            None => Command::Txn(kv_api::Txn::new()),
+        };
+        match self.propose(principal, vec![Request { session, command }], deadline).await.remove(0)? {
+            Reply::Mvcc(outcome) => Ok(Reply::Mvcc(Box::new(Ok((*outcome)?)))),
+            reply => Ok(reply),
+        }
     }
+}
 
-    /// Returns false if the range was empty at this revision. An earlier copy of a request may have chosen another page, and
-    /// later keys must not keep a client deleting forever.
-    async fn may_have_keys(&self, keys: KeyRange, revision: u64) -> bool {
-        let count = Op::Range(Range { revision: revision.cast_signed(), count_only: true, ..Range::new(keys) });
-        !self.reader.execute(&count).await.is_ok_and(|reply| matches!(reply.outcome, Outcome::Range { count: 0, .. }))
-    }
+/// Returns the result in a reply of [`Writer::delete_page`], or `None` if the reply is a rejection or that of another command.
+pub fn deleted_page(reply: &Reply) -> Option<DeletedPage> {
+    let mvcc::Reply { revision, outcome } = match reply {
+        Reply::Txn { revision, results, .. } if results.is_empty() => {
+            return Some(DeletedPage { deleted: 0, more: false, revision: *revision });
+        }
+        Reply::Mvcc(outcome) => (**outcome).as_ref().ok()?,
+        _ => return None,
+    };
+    let (outcome, more) = match outcome {
+        Outcome::Txn { replies, .. } => (&replies.first()?.outcome, true),
+        outcome => (outcome, false),
+    };
+    let Outcome::DeleteRange { deleted, .. } = *outcome else { return None };
+    Some(DeletedPage { deleted, more, revision: *revision })
 }
 
 fn delete(keys: KeyRange) -> Op {

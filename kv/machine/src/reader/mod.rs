@@ -14,7 +14,7 @@ mod txn;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use consensus_api::{AppliedMembership, NodeId};
+use consensus_api::{AppliedMembership, Data, NodeId};
 use kv_api::{Item, KeyRange, ScanPage, SessionId, SessionPage, SessionTag};
 use parking_lot::Mutex;
 
@@ -24,7 +24,7 @@ use crate::mvcc::changes::{self, ChangePosition, Changes};
 use crate::mvcc::history::History;
 use crate::sessions::Sessions;
 use crate::state::history::retention::HistoryUsage;
-use crate::state::scan::ScanLimits;
+use crate::state::scan::{ScanLimits, charge_bytes};
 use crate::state::store::Store;
 
 /// A handle that reads the state of a machine while it applies entries. It is cheap to clone. Each read sees the state
@@ -72,6 +72,19 @@ impl KvReader {
     pub fn scan(&self, range: &KeyRange, limits: ScanLimits) -> Result<ScanPage, KvError> {
         let (page, revision) = self.store.scan(range, limits, &[])?;
         Ok(ScanPage { items: page.items, more: page.more, revision })
+    }
+
+    /// Returns the number of items that a [`scan`](KvReader::scan) would return, and the next key of the range. Reads no value.
+    pub fn page_extent(&self, range: &KeyRange, limits: ScanLimits) -> (usize, Option<Data>) {
+        let (mut items, mut bytes) = (0, 0);
+        for (key, indexed) in self.store.read().range(range) {
+            bytes += charge_bytes(key, indexed.value_bytes());
+            if items > 0 && (items >= limits.items_max || bytes > limits.bytes_max) {
+                return (items, Some(key.to_vec().into()));
+            }
+            items += 1;
+        }
+        (items, None)
     }
 
     /// Returns the changes in the range, in order, starting at a revision or position. To get each change exactly once,

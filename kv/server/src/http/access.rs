@@ -57,6 +57,7 @@ fn access_of(method: &Method, path: &str) -> Access {
             Access::Public
         }
         "/v1/kv" | "/v1/watch" | "/v1/status" | "/v1/members" | "/v1/engine" | "/v1/auth" if is_get => Access::User,
+        "/v1/kv" if method == Method::DELETE => Access::User,
         "/v1/txn" | "/v1/sessions" if method == Method::POST => Access::User,
         "/v1/auth" if method == Method::POST => Access::RangeAdmin,
         _ => Access::ClusterAdmin,

@@ -2,9 +2,9 @@
 
 use axum::extract::{Request, State};
 use hyper::header::{IF_MATCH, IF_NONE_MATCH};
-use kv_api::mvcc::{self, Outcome};
+use kv_api::KeyRange;
 use kv_api::protocol::{PREFIX_PARAMETER, REDIRECT_PARAMETER};
-use kv_api::{DeletedPage, KeyRange, Reply};
+use kv_core::write::deleted_page;
 
 use super::context::{ApiResult, SharedContext, write_response};
 use super::errors::ApiError;
@@ -26,12 +26,6 @@ pub(super) async fn delete_prefix(State(context): SharedContext, request: Reques
     redirect::unless_leader(&context, &request, &query)?;
     let (writer, principal) = (context.service.write(), sender::principal()?);
     let outcome = writer.delete_page(&principal, KeyRange::prefix(prefix), session, context.timeout()).await;
-    let (reply, more) = outcome.map_err(|error| context.error(error))?;
-    let reply = ApiError::check_reply(reply)?;
-    if let Reply::Mvcc(outcome) = &reply
-        && let Ok(mvcc::Reply { revision, outcome: Outcome::DeleteRange { deleted, .. } }) = **outcome
-    {
-        return write_response(&DeletedPage { deleted, more, revision });
-    }
-    Err(ApiError::unexpected_reply(&reply, session))
+    let reply = ApiError::check_reply(outcome.map_err(|error| context.error(error))?)?;
+    write_response(&deleted_page(&reply).ok_or_else(|| ApiError::unexpected_reply(&reply, session))?)
 }

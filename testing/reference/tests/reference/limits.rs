@@ -7,7 +7,7 @@ use kv_api::KvLimits;
 use kv_core::fairness::{Account, AccountLimits};
 use kv_core::listener::{self, AnonymousMemory, busy_max};
 use kv_core::memory::{MemoryBudget, Share};
-use kv_core::{Limit, auth, read, watch};
+use kv_core::{Limit, auth, read, watch, write};
 use kv_server::native;
 use reference::{assert_current, fill, number, sentences};
 
@@ -54,6 +54,8 @@ fn of_data() -> Vec<(&'static str, String)> {
         ("txn ordered", size(kv_api::TXN_ORDERED_BYTES_MAX)),
         ("entry work", size(kv_api::BATCH_WRITTEN_BYTES_MAX)),
         ("page", number(read::PAGE_ITEMS_MAX)),
+        ("deleted keys", number(write::DELETED_PAGE.items_max)),
+        ("deleted bytes", size(write::DELETED_PAGE.bytes_max)),
         ("key overhead", number(kv_machine::change_bytes(b"", 0))),
         ("index", number(MemoryBudget::INDEX_MB_DEFAULT)),
         ("memory", number(MemoryBudget::MB_DEFAULT)),

@@ -1,7 +1,7 @@
 //! Deleting the keys with a prefix.
 
 use kv_api::{Command, Operation, Txn};
-use kv_core::write::DELETED_KEYS_MAX;
+use kv_core::write::DELETED_PAGE;
 use serde_json::json;
 
 use super::*;
@@ -9,7 +9,7 @@ use super::*;
 #[tokio::test]
 async fn a_repeated_request_has_its_first_reply_and_the_pages_remove_exactly_the_prefix() {
     let node = HttpFixture::new();
-    for first in (0..DELETED_KEYS_MAX + 100).step_by(100) {
+    for first in (0..DELETED_PAGE.items_max + 100).step_by(100) {
         let puts = (first..first + 100).map(|number| Operation::put(format!("d/{number}"), "v"));
         node.log.apply_command(Command::Txn(puts.fold(Txn::new(), Txn::then)).encode().unwrap());
     }
@@ -20,13 +20,33 @@ async fn a_repeated_request_has_its_first_reply_and_the_pages_remove_exactly_the
         let session = [("quorate-session", &*id), ("quorate-request", number)];
         node.ask_with(Method::DELETE, "/v1/kv?prefix=d/", &session, "").await.ok().json()
     };
-    let first = json!({"deleted": DELETED_KEYS_MAX, "more": true, "revision": revision + 1});
+    let first = json!({"deleted": DELETED_PAGE.items_max, "more": true, "revision": revision + 1});
     assert_eq!([delete("1").await, delete("1").await], [first.clone(), first]);
     let last = json!({"deleted": 100, "more": false, "revision": revision + 2});
     assert_eq!(delete("2").await, last);
     node.put("/v1/kv/d/later", "v").await.ok();
+    node.post("/v1/compact", "").await.ok();
     assert_eq!(delete("2").await, last);
     assert_eq!(node.get("/v1/kv").await.ok().json()["items"].as_array().unwrap().len(), 3);
+}
+
+#[tokio::test]
+async fn a_page_is_limited_by_its_values_but_has_at_least_one_key() {
+    let node = HttpFixture::new();
+    for (number, thirds) in [3, 1, 1, 1].into_iter().enumerate() {
+        node.put(&format!("/v1/kv/d{number}"), vec![0; DELETED_PAGE.bytes_max / 3 * thirds]).await.ok();
+    }
+    for (deleted, more, revision) in [(1, true, 5), (2, true, 6), (1, false, 7), (0, false, 7)] {
+        let page = node.delete("/v1/kv?prefix=d").await.ok().json();
+        assert_eq!(page, json!({"deleted": deleted, "more": more, "revision": revision}));
+    }
+}
+
+#[tokio::test]
+async fn a_prefix_without_keys_leaves_a_blank_store_blank() {
+    let node = HttpFixture::new();
+    assert_eq!(node.delete("/v1/kv?prefix=d").await.ok().json(), json!({"deleted": 0, "more": false, "revision": 0}));
+    assert!(!node.log.kv.uses_mvcc());
 }
 
 #[tokio::test]
