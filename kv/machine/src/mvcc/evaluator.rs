@@ -175,11 +175,6 @@ impl<'a, 's> Evaluator<'a, 's> {
         })?;
         selection.sort_and_truncate();
         self.result.spend(selection.bytes)?;
-        if !(self.is_command || range.keys_only || sorts_values) {
-            // Each block is read once, in whatever order its items are wanted.
-            let read = OrderedRead { store: self.store, view, spend: &|bytes| self.work.spend(bytes) };
-            return Ok(Outcome::Range { items: read.load(selection.items)?, more: selection.more, count });
-        }
         let mut items = Vec::with_capacity(selection.items.len());
         for (key, item) in selection.items {
             let item = match item {

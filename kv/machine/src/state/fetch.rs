@@ -174,7 +174,6 @@ mod tests {
     use consensus_api::{
         Ballot, Entry, LogIndex, LogTime, Payload, RequestId, StateMachine, Table, TableBatch, TableRead, Tables, Visit,
     };
-    use kv_api::mvcc::{Op, Outcome, Range};
     use kv_api::{Command, Expect, KeyRange};
     use memory::MemoryTables;
 
@@ -243,16 +242,6 @@ mod tests {
         let (machine, tables) = stored_keys();
         let page = machine.reader().scan(&KeyRange::default(), ScanLimits::default()).unwrap();
         assert!(page.items.iter().map(|found| found.item.value[999]).eq(0..200));
-        assert_eq!(tables.reads.load(Ordering::Relaxed), 200_usize.div_ceil(9));
-    }
-
-    #[test]
-    fn a_sorted_range_reads_each_block_once() {
-        let (machine, tables) = stored_keys();
-        let range = Range { is_descending: true, ..Range::new(KeyRange::between(vec![0], vec![200])) };
-        let reply = machine.reader().read(&Op::Range(range)).unwrap().unwrap();
-        let Outcome::Range { items, .. } = reply.outcome else { panic!("{reply:?}") };
-        assert!(items.iter().map(|found| found.item.value[999]).eq((0..200).rev()));
         assert_eq!(tables.reads.load(Ordering::Relaxed), 200_usize.div_ceil(9));
     }
 
