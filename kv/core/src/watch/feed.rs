@@ -4,8 +4,8 @@
 //! the feed has read, it is *parked* in the range index, where it uses no CPU. Otherwise it is *ready*, and waits in
 //! its subscription's queue.
 //!
-//! **The feed waits only under load.** It wakes watches at a limited mean rate, because a socket write costs far more than one
-//! of its events. Beyond that rate, each read and each write covers several revisions.
+//! **The feed waits only under load.** Each woken watch must be followed by some idle time, and idle time is saved. If that does
+//! not suffice, the feed pauses. Writes then get the thread, and each socket write of a watch covers several revisions.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -28,8 +28,8 @@ use crate::error::Error;
 pub(super) const PROGRESS_BYTES: u64 = kv_machine::CHANGE_LOG_BYTES_DEFAULT / 16;
 pub(super) const READ_EVENTS_MAX: usize = 4096;
 const READ_BYTES_MAX: usize = 1 << 20;
-/// The mean time between two woken watches, at least. It is about twice the CPU time of a watch's turn.
-const WAKE_INTERVAL: Duration = Duration::from_micros(20);
+/// The idle time for each woken watch, which is about the CPU time of its turn.
+const IDLE_PER_WATCH: Duration = Duration::from_micros(20);
 /// The longest pause that one read causes, and the longest idle time that is saved for a burst.
 const PAUSE_MAX: Duration = Duration::from_millis(25);
 
@@ -148,12 +148,11 @@ async fn read_next(
         page => page?,
     };
     let (has_caught_up, changes_passed) = (page.next_revision > revision, page.changes_passed);
+    let saved = (Instant::now() - *next_read).min(PAUSE_MAX);
     let woken = state.lock().publish(page, query.with_previous);
-    let now = Instant::now();
-    let saved = (now - *next_read).min(PAUSE_MAX);
-    *next_read = now + (WAKE_INTERVAL * woken).min(PAUSE_MAX) - saved;
-    // The woken watches take their turns before the next read.
+    // The woken watches take their turns first, because that time is not idle.
     tokio::task::yield_now().await;
+    *next_read = Instant::now() + (IDLE_PER_WATCH * woken).min(PAUSE_MAX) - saved;
     // Even a timer that is due waits for the next millisecond.
     if has_caught_up && Instant::now() < *next_read {
         sleep_until(*next_read).await;

@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use consensus_api::Rejection;
+use futures_util::FutureExt;
 use kv_api::wire::{FrameReader, WatchEvent, append_frame};
 use kv_api::{Command, Expect, KeyRange, Operation, Txn, WatchPosition};
 use runtime::time::{Instant, timeout};
@@ -168,9 +169,9 @@ async fn a_quiet_watch_sends_its_progress_after_many_bytes_elsewhere() {
 async fn a_lone_watcher_gets_each_change_without_a_pause() {
     let node = WatchFixture::new();
     let mut watcher = node.watch("k", WatchPosition::before(1)).await.unwrap();
+    runtime::time::sleep(Duration::from_millis(10)).await;
+    let began = Instant::now();
     for revision in 1..=100 {
-        runtime::time::sleep(Duration::from_millis(1)).await;
-        let began = Instant::now();
         let (frame, ()) = tokio::join!(watcher.next(), node.put("k", 1));
         assert_eq!((decode(&frame.unwrap()), began.elapsed()), ((vec![revision], revision), Duration::ZERO));
     }
@@ -196,6 +197,27 @@ async fn many_busy_watchers_get_several_changes_at_a_time() {
     }
     let most = reading.join_all().await.into_iter().max().unwrap();
     assert!(most < PUTS / 4, "{most} pages");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_feed_pauses_after_turns_that_have_taken_all_the_time() {
+    const WATCHES: i64 = 1000;
+    let (node, keys) = (WatchFixture::new(), KeyRange::key("k"));
+    let subscription = node.service.watch().subscribe();
+    let mut longest_wait = Duration::ZERO;
+    for next_revision in 1..10 {
+        let cursor = Cursor { keys: keys.clone(), next_revision, may_be_compacted: false, with_previous: false };
+        (0..WATCHES).for_each(|id| subscription.schedule(id, &cursor));
+        node.put("k", 1).await;
+        let since = Instant::now();
+        subscription.wait_for_turn().await;
+        longest_wait = longest_wait.max(since.elapsed());
+        while subscription.next_turn().unwrap().is_some() {}
+        // The clock advances at the first poll, before the feed runs again.
+        tokio::time::advance(Duration::from_millis(50)).now_or_never();
+    }
+    assert!(longest_wait >= Duration::from_millis(10), "{longest_wait:?}");
+    subscription.close([]);
 }
 
 #[tokio::test(start_paused = true)]
