@@ -200,6 +200,8 @@ async fn a_better_leader_stays_although_the_load_falls_during_its_trial(engine: 
         }
     };
     tokio::select! { biased; () = move_leader_to(&cluster, busy, 16_000) => {} () = large_puts => {} }
+    // Commits then take a little longer than expected, whichever samples the expectation has come from.
+    cluster.set_paths(|_, _, lan| Path { delay_us: 25_000, jitter_us: 16_000, ..lan });
     put_for(&cluster, busy, 15).await;
     assert_eq!(cluster.leader(), Some(busy));
 }

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use consensus_api::{Ballot, Limits, NodeId, ReadMode};
+use consensus_api::{Ballot, Limits, NodeId, OptionValue, ReadMode};
+use engine_core::SLOW_DISK_HANDOVER;
 use engine_multipaxos::MultiPaxos;
 use engine_raft::Raft;
 use simulator::WorldConfig;
 use simulator::faults::plan::{Fault, Target};
 use simulator::world::{LinkFaults, SpanUs};
 
-use super::sim::{MessageNames, ONE, Sim, THREE, TWO, election_timeouts};
+use super::sim::{MessageNames, ONE, Sim, THREE, TWO, election_timeouts, no_violation};
 
 scenarios! {
     all {
@@ -17,6 +18,7 @@ scenarios! {
         a_busy_leader_whose_disk_hangs_is_replaced_although_the_other_disks_are_slow,
         a_busy_leader_whose_disk_hangs_does_not_wait_for_a_successor_whose_disk_hangs,
         a_busy_leader_stays_if_every_sync_outlasts_the_stall_timeout,
+        a_disk_that_is_as_slow_as_usual_does_not_count_as_hung,
         a_leader_whose_disk_hangs_is_replaced_after_a_later_partition,
         a_leader_that_needs_a_hung_disk_is_replaced_if_a_follower_reaches_a_quorum,
         a_leader_that_needs_a_hung_disk_stays_if_the_other_voters_are_down,
@@ -96,6 +98,25 @@ fn a_busy_leader_stays_if_every_sync_outlasts_the_stall_timeout<P: MessageNames>
     let x = sim.append(leader, "k", "x");
     assert!(!is_replaced_under_load(&mut sim, 3, leader, election_timeouts(100)));
     assert!(sim.leads(leader) && sim.acknowledged(x));
+}
+
+/// The followers commit every entry before the leader has stored it. Only the option may replace a leader for that.
+fn a_disk_that_is_as_slow_as_usual_does_not_count_as_hung<P: MessageNames>() {
+    let mut config = WorldConfig { sync: SpanUs::new(28_000, 30_000), ..WorldConfig::default() };
+    config.options.set(&SLOW_DISK_HANDOVER, OptionValue::Bool(false));
+    let mut sim = Sim::<P>::with(config);
+    let faults = [ONE, TWO, THREE].map(|node| (node, sim.inject(Fault::SlowDisk(Target::Node(node), 100), 1)));
+    sim.elects_leader_within(100);
+    for _ in 0..8 {
+        sim.append(ONE, "k", "x");
+        sim.run(10);
+    }
+    let leader = sim.elects_leader_within(1);
+    faults
+        .iter()
+        .filter(|(node, _)| *node != leader)
+        .for_each(|(_, fault)| no_violation(sim.world.remove_fault(fault)));
+    assert!(!is_replaced_under_load(&mut sim, 3, leader, election_timeouts(40)));
 }
 
 /// Proposes a command at each node every 50 ms, and returns whether another node leads within the limit.
