@@ -79,6 +79,18 @@ pub(super) enum Proposed {
     UsersChanged(Box<Request>),
 }
 
+impl Proposed {
+    /// Returns the outcome of a renewal that was proposed again. Its first copy may have taken effect, whatever fails now.
+    pub(super) fn of_second_copy(self) -> Proposed {
+        match self {
+            Proposed::Done(Err(error)) if !matches!(error, Error::Unknown(_)) => {
+                Proposed::Done(Err(Unknown::Abandoned("the renewal was proposed, but not confirmed").into()))
+            }
+            outcome => outcome,
+        }
+    }
+}
+
 /// The way of all clients' requests into the log.
 pub(super) struct Entries {
     backend: Arc<Backend>,
@@ -107,7 +119,7 @@ impl Entries {
             let (uncertain, commands): (Vec<_>, Vec<_>) = pairs.unzip();
             let write = Write { commands, key: Terms { takes_early_reply: false, ..key }, flow, class, deadline };
             let repeated = Box::pin(self.proposer.submit(self, write)).await;
-            uncertain.into_iter().zip(repeated).for_each(|(outcome, repeated)| *outcome = repeated);
+            uncertain.into_iter().zip(repeated).for_each(|(outcome, repeated)| *outcome = repeated.of_second_copy());
         }
         outcomes
     }

@@ -81,6 +81,7 @@ impl MvccWriter {
         let is_renewal = matches!(command, Command::Lease(LeaseCommand::Renew { .. }));
         let memory = if is_renewal { &self.renewal_memory } else { &self.write_memory };
         let deadline = Instant::now() + crate::deadline::limit(writer.backend.settings.request_timeout);
+        let mut is_in_doubt = false;
         for _ in 0..ATTEMPTS_MAX {
             let check = |permissions: &Permissions| permissions.check(Need::Mvcc(command));
             let permissions = writer.auth.permissions_for(principal, &check).await?;
@@ -89,10 +90,14 @@ impl MvccWriter {
             let _memory =
                 memory.for_account(permissions.account()).try_reserve(WRITE_BYTES + request.command.bytes())?;
             let flow = flow_of(principal, &permissions);
-            match writer.entries.propose(flow, permissions.state, vec![request], deadline).await.remove(0) {
+            let proposed = writer.entries.propose(flow, permissions.state, vec![request], deadline).await.remove(0);
+            match if is_in_doubt { proposed.of_second_copy() } else { proposed } {
                 // A change of leader ends the wait for the leader's reply, and a second renewal does no harm.
                 Proposed::Done(Err(Error::Unknown(Unknown::Log(RequestError::Unknown { .. }))))
-                    if is_renewal && Instant::now() < deadline => {}
+                    if is_renewal && Instant::now() < deadline =>
+                {
+                    is_in_doubt = true
+                }
                 Proposed::Done(outcome) => return outcome_in(outcome?),
                 Proposed::UsersChanged(_) => {}
             }

@@ -43,7 +43,7 @@ fn lease_command(command: &Command) -> Option<&LeaseCommand> {
 mod tests {
     use std::sync::atomic::Ordering;
 
-    use consensus_api::RequestError;
+    use consensus_api::{Applied, LogIndex, Rejection, RequestError};
     use kv_api::mvcc::LeaseId;
 
     use super::*;
@@ -78,5 +78,22 @@ mod tests {
         log.outcomes.lock().push_back(Outcome::Error(RequestError::Unknown { waited_ms: 1 }));
         writer.execute(&principal, mvcc::Command::Lease(LeaseCommand::Renew { lease: LEASE })).await.unwrap();
         assert_eq!(*log.batches.lock(), [1, 1, 1]);
+    }
+
+    #[tokio::test]
+    async fn a_renewal_is_not_reported_as_rejected_if_its_first_copy_may_have_taken_effect() {
+        for is_early_reply in [false, true] {
+            let log = FakeLog::alone();
+            if is_early_reply {
+                let reply = kv_api::Replies { replies: vec![kv_machine::UNCERTAIN_RENEWAL] }.encode().unwrap();
+                *log.early_reply.lock() = Some(Applied { index: LogIndex(9), reply });
+            } else {
+                log.outcomes.lock().push_back(Outcome::AppliedUnknown);
+            }
+            log.outcomes.lock().push_back(Outcome::Error(Rejection::NoLeader.into()));
+            let renewal = mvcc::Command::Lease(LeaseCommand::Renew { lease: LEASE });
+            let outcome = log.service().mvcc_writer().execute(&anonymous(), renewal).await;
+            assert!(matches!(outcome, Err(Error::Unknown(_))), "{outcome:?}");
+        }
     }
 }
