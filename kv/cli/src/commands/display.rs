@@ -32,7 +32,7 @@ fn text_without(bytes: &[u8], escaped: fn(char) -> bool) -> String {
     }
 }
 
-/// Returns the text of [`escape_ascii`](slice::escape_ascii), several times as fast.
+/// Returns the text of [`escape_ascii`](slice::escape_ascii), without the cost of a formatter.
 fn escape(bytes: &[u8]) -> String {
     let (mut text, mut end, escapes) = (vec![0; 4 * bytes.len()], 0, &*ESCAPES);
     for byte in bytes {

@@ -21,8 +21,8 @@ use super::Writer;
 use crate::auth::{Need, Principal};
 use crate::error::Error;
 
-/// The limits of a page. A node deletes it in about 10 ms, and its events with their previous values fit into the 4 MiB that
-/// gRPC clients accept by default.
+/// The limits of a page. The number of keys bounds how long other commands wait. The size lets the events, with their
+/// previous values, fit into the 4 MiB that gRPC clients accept by default.
 pub const DELETED_PAGE: ScanLimits = ScanLimits { items_max: 10_000, bytes_max: 3 << 19 };
 
 impl Writer {
