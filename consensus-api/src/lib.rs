@@ -95,8 +95,8 @@ pub use log_store::{HistoryUpdate, LogStore, RecoveredLog, StoredHistory, Write}
 pub use member_change::{MemberChange, MemberError};
 pub use membership::{AppliedMembership, Epoch, MEMBERS_MAX, Member, Membership, VOID_REPLY};
 pub use options::{
-    ADMISSION, AgreedOptions, EngineOption, EngineOptions, INFLIGHT_MESSAGES_MAX, MESSAGE_BYTES_MAX, OptionError,
-    OptionKind, OptionValue, SHARED_ENTRIES, UNCOMMITTED_ENTRIES_MAX, limits_with,
+    ADMISSION, AgreedOptions, EngineOption, EngineOptions, GATHERING, INFLIGHT_MESSAGES_MAX, MESSAGE_BYTES_MAX,
+    OptionError, OptionKind, OptionValue, SHARED_ENTRIES, UNCOMMITTED_ENTRIES_MAX, limits_with,
 };
 pub use pressure::{Pressure, Queue};
 pub use protocol::{Leadership, Protocol, ProtocolInput, ProtocolOutput, QuorumView, ReadState};

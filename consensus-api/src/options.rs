@@ -12,7 +12,9 @@ use std::collections::BTreeMap;
 
 pub use self::agreed::AgreedOptions;
 pub use self::limits::limits_with;
-pub use self::limits::{ADMISSION, INFLIGHT_MESSAGES_MAX, MESSAGE_BYTES_MAX, SHARED_ENTRIES, UNCOMMITTED_ENTRIES_MAX};
+pub use self::limits::{
+    ADMISSION, GATHERING, INFLIGHT_MESSAGES_MAX, MESSAGE_BYTES_MAX, SHARED_ENTRIES, UNCOMMITTED_ENTRIES_MAX,
+};
 pub use self::text::OptionError;
 
 /// The declaration of an option.

@@ -15,6 +15,12 @@ pub const SHARED_ENTRIES: EngineOption = EngineOption::optimisation(
     "Concurrent commands share a log entry, and wait up to 5 ms for that.",
 );
 
+/// Whether the proposer lets the clients of a closed loop share one round. It needs [`SHARED_ENTRIES`].
+pub const GATHERING: EngineOption = EngineOption::optimisation(
+    "gathering",
+    "While up to 32 clients write again as soon as they have a reply, a shared entry waits for all of them.",
+);
+
 /// Overrides [`Limits::message_bytes_max`].
 pub const MESSAGE_BYTES_MAX: EngineOption = EngineOption {
     name: "message-bytes-max",

@@ -2,14 +2,15 @@
 //!
 //! ```text
 //!   submit ─┬─ the node is idle, or the write is large ─────────────────────────▶ an entry of its own
-//!           └─ arrivals ─▶ backlog ─ the window has room ─▶ cut ────────────────▶ shared entries
-//!                             └─ half of the timeout has passed ─▶ refused
+//!           └─ arrivals ─ gathered ─▶ backlog ─ the window has room ─▶ cut ─────▶ shared entries
+//!                                        └─ half of the timeout has passed ─▶ refused
 //! ```
 //!
 //! The proposer guarantees:
 //!
 //! 1. **A cluster with room refuses nothing.** While no queue is long, the window is at least its initial size,
-//!    and doubles with each round of commits. Within the window, a write waits only [to share an entry](crate::throttle).
+//!    and doubles with each round of commits. Within the window, a write waits only to share an entry:
+//!    [behind other entries](crate::throttle), or [for clients that return at once](consensus_api::GATHERING).
 //! 2. **An overloaded cluster stays busy, and its queues stay short.** Otherwise the backlog would grow until every write
 //!    times out although all take effect, and retries would keep it that way (Bronson et al., "Metastable Failures in
 //!    Distributed Systems", HotOS 2021).
@@ -18,6 +19,7 @@
 
 mod backlog;
 mod cut;
+mod gathering;
 #[cfg(test)]
 mod tests;
 mod window;
@@ -26,7 +28,9 @@ use std::borrow::Borrow;
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use consensus_api::{ADMISSION, EngineOptions, Limits, Pressure, Queue, RequestError, SHARED_ENTRIES, limits_with};
+use consensus_api::{
+    ADMISSION, EngineOptions, GATHERING, Limits, Pressure, Queue, RequestError, SHARED_ENTRIES, limits_with,
+};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use runtime::task::Handle;
@@ -36,6 +40,7 @@ use tokio::sync::{Notify, oneshot};
 use self::backlog::{Backlog, Replies, Waiting};
 use self::cut::Batch;
 pub use self::cut::are_deadlines_close;
+use self::gathering::Gathering;
 use self::window::{Ending, Load, Ticket, Window};
 use crate::throttle::Throttle;
 
@@ -114,7 +119,7 @@ pub struct Write<T: Target> {
 }
 
 /// The sender of a [`Write`]. The default stands for the node itself.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Flow {
     /// Any number that stands for the client. Under overload, all clients get equal shares.
     pub client: u64,
@@ -137,13 +142,14 @@ pub struct Proposer<T: Target> {
     /// The runtime of all entries, or `None` for the runtimes of the callers.
     runtime: Option<Handle>,
     throttle: Throttle,
-    /// Wakes the dispatcher when the window may have room, or an urgent write has arrived.
+    /// Wakes the dispatcher when the window may have room, or when the arrivals must wait no longer.
     changed: Notify,
     state: Mutex<State<T>>,
 }
 
 struct State<T: Target> {
     window: Window,
+    gathering: Gathering,
     /// The writes that the dispatcher has not seen yet.
     arrivals: Vec<Waiting<T>>,
     has_dispatcher: bool,
@@ -152,16 +158,24 @@ struct State<T: Target> {
 }
 
 impl<T: Target> Proposer<T> {
-    /// Creates a proposer that follows the options [`ADMISSION`] and [`SHARED_ENTRIES`]. With any options, it has no more
-    /// in flight than a leader with these limits leaves uncommitted.
+    /// Creates a proposer that follows the options [`ADMISSION`], [`SHARED_ENTRIES`] and [`GATHERING`]. With any options, it
+    /// has no more in flight than a leader with these limits leaves uncommitted.
     pub fn new(options: &EngineOptions, limits: Limits) -> Proposer<T> {
         let window = Window::new(options.is_on(&ADMISSION), T::INITIAL_COMMANDS, &limits_with(limits, options));
+        let shares_entries = T::CAN_SHARE && options.is_on(&SHARED_ENTRIES);
+        let gathering = Gathering::new(shares_entries && options.is_on(&GATHERING));
         Proposer {
-            shares_entries: T::CAN_SHARE && options.is_on(&SHARED_ENTRIES),
+            shares_entries,
             runtime: None,
             throttle: Throttle::new(SHARED_PERMITS),
             changed: Notify::new(),
-            state: Mutex::new(State { window, arrivals: Vec::new(), has_dispatcher: false, backlog_writes: 0 }),
+            state: Mutex::new(State {
+                window,
+                gathering,
+                arrivals: Vec::new(),
+                has_dispatcher: false,
+                backlog_writes: 0,
+            }),
         }
     }
 
@@ -181,18 +195,19 @@ impl<T: Target> Proposer<T> {
             return Vec::new();
         }
         let load = Load { commands: count, bytes: write.commands.iter().map(T::size_bytes).sum() };
-        if self.runtime.is_none() && now < write.deadline {
+        // Urgent writes come in bursts, which the dispatcher puts into one entry.
+        if self.runtime.is_none() && write.class == Class::Normal && now < write.deadline {
             let collects = self.shares_entries && load.bytes <= SMALL_BYTES_MAX;
             let started = collects.then(|| self.throttle.try_start());
             if !matches!(started, Some(None))
-                && let Some(slot) = self.try_admit(this, &write, load, now)
+                && let Some(slot) = self.try_admit(this, &write, load, collects, now)
             {
                 // The box keeps the futures of waiting writes small.
                 return Box::pin(slot.execute(&write.key, write.commands, write.deadline)).await;
             }
         }
         let (sender, mut receiver) = oneshot::channel();
-        self.enqueue(target, Waiting::new(write, load.bytes, now, sender));
+        self.enqueue(target, Waiting::new(write, load.bytes, now, sender), now);
         let mut all = Vec::new();
         while let Ok(Replies { replies, rest }) = receiver.await {
             if all.is_empty() {
@@ -208,35 +223,55 @@ impl<T: Target> Proposer<T> {
     }
 
     /// Admits a whole write as one entry, if that is possible without a wait.
-    fn try_admit<'a>(&self, target: &'a T, write: &Write<T>, load: Load, now: Instant) -> Option<Slot<T, &'a T>> {
+    fn try_admit<'a>(
+        &self,
+        target: &'a T,
+        write: &Write<T>,
+        load: Load,
+        collects: bool,
+        now: Instant,
+    ) -> Option<Slot<T, &'a T>> {
         if load.commands > 1 && !(self.shares_entries && cut::is_one_entry(target, &write.commands)) {
             return None;
         }
-        let mut ticket = None;
-        if write.class == Class::Normal {
-            let (pressure, mut state) = (target.current_pressure(), self.state.lock());
-            if state.backlog_writes > 0 || !state.window.room(pressure, now).takes(load) {
-                return None;
-            }
-            ticket = Some(state.window.admit(load, now));
+        let mut state = self.state.lock();
+        let must_wait = state.backlog_writes > 0 || collects && state.gathering.expects_more_than(1);
+        if must_wait || !state.window.room(target.current_pressure(), now).takes(load) {
+            return None;
         }
-        Some(Slot::new(target, ticket))
+        state.gathering.on_cut(1);
+        Some(Slot::new(target, Some(state.window.admit(load, now)), 1))
     }
 
-    fn enqueue(&self, target: &impl TargetRef<T>, waiting: Waiting<T>) {
+    fn enqueue(&self, target: &impl TargetRef<T>, waiting: Waiting<T>, now: Instant) {
         let (class, mut state) = (waiting.write.class, self.state.lock());
         if class == Class::Normal && state.arrivals.len() + state.backlog_writes >= WAITING_MAX {
             let queue = state.window.full_queue();
             drop(state);
-            return waiting.refuse(Borrow::<T>::borrow(target), queue, Instant::now());
+            return waiting.refuse(Borrow::<T>::borrow(target), queue, now);
         }
         state.arrivals.push(waiting);
+        let arrivals = state.arrivals.len();
+        let ends_wait = state.gathering.on_arrival(arrivals, class, now) || class == Class::Urgent;
         let had_dispatcher = std::mem::replace(&mut state.has_dispatcher, true);
         drop(state);
         if !had_dispatcher {
             self.start_dispatcher(target.clone());
-        } else if class == Class::Urgent {
+        } else if ends_wait {
             self.changed.notify_one();
+        }
+    }
+
+    /// Waits until the arrivals should be cut.
+    async fn gather(&self) {
+        loop {
+            let due = {
+                let State { gathering, arrivals, .. } = &mut *self.state.lock();
+                gathering.wait_until(arrivals.len(), Instant::now())
+            };
+            let Some(due) = due else { return };
+            // Either event is a reason to look again.
+            let _ = timeout_at(due, self.changed.notified()).await;
         }
     }
 
@@ -265,6 +300,7 @@ impl<T: Target, R: TargetRef<T>> Dispatcher<T, R> {
         let owner = self.target.clone();
         let target = Borrow::<T>::borrow(&owner);
         let proposer = target.proposer();
+        proposer.gather().await;
         let _started = if proposer.shares_entries { Some(proposer.throttle.start_with_arrived().await) } else { None };
         let mut backlog = Backlog::new(Instant::now());
         loop {
@@ -299,9 +335,11 @@ impl<T: Target, R: TargetRef<T>> Dispatcher<T, R> {
         let mut state = proposer.state.lock();
         let admit = |batch: Batch<T>| {
             let ticket = (batch.class == Class::Normal).then(|| state.window.admit(batch.load, now));
-            (Slot::new(self.target.clone(), ticket), batch)
+            let writes = if ticket.is_some() { batch.callers.len() } else { 0 };
+            (Slot::new(self.target.clone(), ticket, writes), batch)
         };
-        let entries = batches.into_iter().map(admit).collect();
+        let entries: Vec<_> = batches.into_iter().map(admit).collect();
+        state.gathering.on_cut(entries.iter().map(|(slot, _)| slot.writes).sum());
         (state.backlog_writes, self.is_current) = (backlog_writes, backlog_writes > 0);
         let needs_successor = !self.is_current && !state.arrivals.is_empty();
         state.has_dispatcher = self.is_current || needs_successor;
@@ -329,13 +367,15 @@ struct Slot<T: Target, R: Borrow<T>> {
     target: R,
     /// An urgent entry has no ticket.
     ticket: Option<Ticket>,
+    /// The number of writes that the ticket covers.
+    writes: usize,
     ending: Ending,
     _target: PhantomData<fn() -> T>,
 }
 
 impl<T: Target, R: Borrow<T>> Slot<T, R> {
-    fn new(target: R, ticket: Option<Ticket>) -> Slot<T, R> {
-        Slot { target, ticket, ending: Ending::Abandoned, _target: PhantomData }
+    fn new(target: R, ticket: Option<Ticket>, writes: usize) -> Slot<T, R> {
+        Slot { target, ticket, writes, ending: Ending::Abandoned, _target: PhantomData }
     }
 
     async fn execute(mut self, key: &T::Key, commands: Vec<T::Command>, deadline: Instant) -> Vec<T::Reply> {
@@ -377,8 +417,9 @@ impl<T: Target, R: Borrow<T>> Drop for Slot<T, R> {
     fn drop(&mut self) {
         let Some(ticket) = self.ticket.take() else { return };
         let target = Borrow::<T>::borrow(&self.target);
-        let (pressure, mut state) = (target.current_pressure(), target.proposer().state.lock());
-        state.window.end(ticket, self.ending, pressure, Instant::now());
+        let (pressure, mut state, now) = (target.current_pressure(), target.proposer().state.lock(), Instant::now());
+        state.gathering.on_replies(self.writes, now - ticket.admitted_at, now);
+        state.window.end(ticket, self.ending, pressure, now);
         // A dispatcher that is cutting has not published its backlog yet.
         if state.has_dispatcher {
             target.proposer().changed.notify_one();

@@ -50,6 +50,7 @@ use crate::probe::Probe;
 const SHARED_OPTIONS: &[EngineOption] = &[
     consensus_api::ADMISSION,
     consensus_api::SHARED_ENTRIES,
+    consensus_api::GATHERING,
     consensus_api::MESSAGE_BYTES_MAX,
     consensus_api::UNCOMMITTED_ENTRIES_MAX,
     consensus_api::INFLIGHT_MESSAGES_MAX,

@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod gathering;
+
 use std::sync::Arc;
 
 use consensus_api::{OptionValue, SeededRandom, UNCOMMITTED_ENTRIES_MAX};
@@ -60,6 +62,13 @@ struct Cluster {
     free_at: Mutex<Instant>,
     /// The start and the commands of each entry.
     entries: Mutex<Vec<(Duration, usize)>>,
+}
+
+impl Cluster {
+    fn new(model: Model) -> Arc<Cluster> {
+        let proposer = Proposer::new(&model.options, Limits::default());
+        Arc::new(Cluster { model, proposer, free_at: Instant::now().into(), entries: Mutex::default() })
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -185,9 +194,7 @@ type History = Vec<(Duration, Outcome)>;
 /// Returns the history of each client, and the entries.
 fn run(model: &Model, clients: &[Client]) -> (Vec<History>, Vec<(Duration, usize)>) {
     simulation::run(1, async {
-        let (start, proposer) = (Instant::now(), Proposer::new(&model.options, Limits::default()));
-        let cluster =
-            Arc::new(Cluster { model: model.clone(), proposer, free_at: start.into(), entries: Mutex::default() });
+        let (start, cluster) = (Instant::now(), Cluster::new(model.clone()));
         let run_client = async |(client, id): (&Client, u64)| {
             let mut callers = Vec::new();
             for number in 0..client.writes {

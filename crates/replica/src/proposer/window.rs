@@ -77,7 +77,7 @@ pub(super) struct Ticket {
     /// The load in flight right after the admission.
     in_flight: Load,
     round: u64,
-    admitted_at: Instant,
+    pub(super) admitted_at: Instant,
 }
 
 /// How an entry has left the window.
