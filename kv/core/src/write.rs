@@ -14,6 +14,7 @@ mod delete_page;
 mod entries;
 mod import;
 mod mvcc;
+mod renewal_pace;
 mod routing;
 #[cfg(test)]
 mod tests;
@@ -34,6 +35,7 @@ use crate::error::{AuthError, Error};
 use crate::read::Reader;
 use crate::space::SpaceMonitor;
 use entries::{Entries, Proposed};
+use renewal_pace::RenewalPace;
 
 pub use checks::Checked;
 pub use delete_page::{DELETED_PAGE, deleted_page};
@@ -54,13 +56,15 @@ pub struct Writer {
     reader: Arc<Reader>,
     space: Arc<SpaceMonitor>,
     entries: Arc<Entries>,
+    renewal_pace: RenewalPace,
     rejection_logged_at: Mutex<Option<Instant>>,
 }
 
 impl Writer {
     pub(crate) fn new(backend: Arc<Backend>, auth: Arc<Auth>, reader: Arc<Reader>, space: Arc<SpaceMonitor>) -> Writer {
-        let entries = Entries::new(backend.clone());
-        Writer { backend, auth, reader, space, entries, rejection_logged_at: Mutex::default() }
+        let (entries, renewal_pace) =
+            (Entries::new(backend.clone()), RenewalPace::new(&backend.settings.engine_options));
+        Writer { backend, auth, reader, space, entries, renewal_pace, rejection_logged_at: Mutex::default() }
     }
 
     /// Checks and executes one request.

@@ -8,7 +8,7 @@ use etcd_proto::{
     LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
 };
-use futures_util::stream::{BoxStream, StreamExt, TryStreamExt};
+use futures_util::stream::{self, BoxStream, StreamExt};
 use kv_api::KeyRange;
 use kv_api::mvcc::{Command, LEASE_TTL_S_MAX, LeaseCommand, LeaseId, LeaseInfo, Outcome, Rejection, Reply};
 use tonic::{Request, Response, Status, Streaming};
@@ -17,8 +17,10 @@ use crate::backend::split;
 use crate::convert::{header, signed};
 use crate::{Client, Error, Need, Store};
 
-/// The maximum number of renewals in flight per stream. At this limit, further requests are not read.
-const RENEWALS_MAX: usize = 256;
+/// The renewals that have arrived together on a stream are proposed together, up to this number.
+const BATCH_RENEWALS_MAX: usize = 128;
+/// The maximum number of such batches in flight per stream. At this limit, further requests are not read.
+const BATCHES_MAX: usize = 4;
 
 pub(crate) struct LeaseService {
     store: Arc<Store>,
@@ -45,20 +47,28 @@ pub(crate) async fn grant(client: &Client, id: i64, ttl_s: u64) -> Result<(Lease
 }
 
 /// Responds to the requests in order. The stream ends after the last response, or when the server stops.
-fn keep_alive<F: Future<Output = Result<Reply, Error>> + Send + 'static>(
+fn keep_alive<F: Future<Output = Vec<Result<Reply, Error>>> + Send + 'static>(
     store: Arc<Store>,
     requests: Messages<LeaseKeepAliveRequest>,
-    renew: impl Fn(LeaseId) -> F + Send + 'static,
+    renew: impl Fn(Vec<LeaseId>) -> F + Send + 'static,
 ) -> Messages<LeaseKeepAliveResponse> {
-    let renewals = requests.map_ok(move |LeaseKeepAliveRequest { id }| {
-        let (store, renewal) = (store.clone(), renew(LeaseId(id)));
-        async move { response_to_renewal(&store, id, renewal.await) }
+    let batches = requests.ready_chunks(BATCH_RENEWALS_MAX).map(move |requests| {
+        let leases = requests.iter().map_while(|request| Some(LeaseId(request.as_ref().ok()?.id))).collect();
+        let (store, outcomes) = (store.clone(), renew(leases));
+        async move {
+            let mut outcomes = outcomes.await.into_iter();
+            stream::iter(requests.into_iter().map_while(move |request| match request {
+                Ok(request) => Some(response_to_renewal(&store, request.id, outcomes.next()?)),
+                Err(status) => Some(Err(status)),
+            }))
+        }
     });
-    renewals.try_buffered(RENEWALS_MAX).boxed()
+    batches.buffered(BATCHES_MAX).flatten().boxed()
 }
 
-async fn renew(client: Arc<Client>, lease: LeaseId) -> Result<Reply, Error> {
-    client.write(Command::Lease(LeaseCommand::Renew { lease })).await
+async fn renew(client: Arc<Client>, leases: Vec<LeaseId>) -> Vec<Result<Reply, Error>> {
+    let outcomes = client.store.writer.renew(&client.principal, &leases).await;
+    outcomes.into_iter().map(|outcome| Ok(outcome?)).collect()
 }
 
 fn response_to_renewal(
@@ -112,7 +122,7 @@ impl Lease for LeaseService {
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
         let (client, requests) = split(request);
         client.authorize(Need::User).await?;
-        Ok(Response::new(keep_alive(self.store.clone(), requests.boxed(), move |lease| renew(client.clone(), lease))))
+        Ok(Response::new(keep_alive(self.store.clone(), requests.boxed(), move |leases| renew(client.clone(), leases))))
     }
 
     async fn lease_time_to_live(

@@ -79,15 +79,12 @@ pub(super) enum Proposed {
     UsersChanged(Box<Request>),
 }
 
-impl Proposed {
-    /// Returns the outcome of a renewal that was proposed again. Its first copy may have taken effect, whatever fails now.
-    pub(super) fn of_second_copy(self) -> Proposed {
-        match self {
-            Proposed::Done(Err(error)) if !matches!(error, Error::Unknown(_)) => {
-                Proposed::Done(Err(Unknown::Abandoned("the renewal was proposed, but not confirmed").into()))
-            }
-            outcome => outcome,
-        }
+/// Returns the error of a renewal that was proposed again. Its first copy may have taken effect, so only the state machine's
+/// rejection is certain.
+pub(super) fn of_second_copy(error: Error) -> Error {
+    match error {
+        Error::Unknown(_) | Error::Mvcc(_) => error,
+        _ => Unknown::Abandoned("the renewal was proposed, but not confirmed").into(),
     }
 }
 
@@ -119,7 +116,12 @@ impl Entries {
             let (uncertain, commands): (Vec<_>, Vec<_>) = pairs.unzip();
             let write = Write { commands, key: Terms { takes_early_reply: false, ..key }, flow, class, deadline };
             let repeated = Box::pin(self.proposer.submit(self, write)).await;
-            uncertain.into_iter().zip(repeated).for_each(|(outcome, repeated)| *outcome = repeated.of_second_copy());
+            for (outcome, repeated) in uncertain.into_iter().zip(repeated) {
+                *outcome = match repeated {
+                    Proposed::Done(outcome) => Proposed::Done(outcome.map_err(of_second_copy)),
+                    unapplied @ Proposed::UsersChanged(_) => unapplied,
+                };
+            }
         }
         outcomes
     }

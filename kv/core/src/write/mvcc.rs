@@ -6,10 +6,10 @@
 use std::sync::Arc;
 
 use consensus_api::{Rejection, RequestError};
-use kv_api::mvcc::{self, Command, LeaseCommand, Op, Reply, Txn};
+use kv_api::mvcc::{self, Command, LeaseCommand, LeaseId, Op, Reply, Txn};
 use runtime::time::Instant;
 
-use super::entries::Proposed;
+use super::entries::{Proposed, of_second_copy};
 use super::{Writer, flow_of};
 use crate::auth::{ATTEMPTS_MAX, Need, Permissions, Principal};
 use crate::error::{AuthError, Error, Unknown};
@@ -41,6 +41,9 @@ impl MvccWriter {
     pub async fn execute(&self, principal: &Principal, command: Command) -> Result<Reply, Error> {
         match &command {
             Command::Compact { revision } => return Box::pin(self.compact(principal, *revision)).await,
+            Command::Lease(LeaseCommand::Renew { lease }) => {
+                return Box::pin(self.renew(principal, &[*lease])).await.remove(0);
+            }
             Command::Op(op) | Command::UserOp { op, .. } => op.check(&self.writer.backend.settings.limits)?,
             Command::Lease(_)
             | Command::UserLease { .. }
@@ -76,33 +79,88 @@ impl MvccWriter {
         }
     }
 
-    async fn submit(&self, principal: &Principal, command: &Command) -> Result<Reply, Error> {
-        let writer = &self.writer;
-        let is_renewal = matches!(command, Command::Lease(LeaseCommand::Renew { .. }));
-        let memory = if is_renewal { &self.renewal_memory } else { &self.write_memory };
-        let deadline = Instant::now() + crate::deadline::limit(writer.backend.settings.request_timeout);
-        let mut is_in_doubt = false;
-        for _ in 0..ATTEMPTS_MAX {
-            let check = |permissions: &Permissions| permissions.check(Need::Mvcc(command));
-            let permissions = writer.auth.permissions_for(principal, &check).await?;
-            check(&permissions)?;
-            let request = writer.check_mvcc(permissions.name_user(command.clone())).await?.into_request();
-            let _memory =
-                memory.for_account(permissions.account()).try_reserve(WRITE_BYTES + request.command.bytes())?;
-            let flow = flow_of(principal, &permissions);
-            let proposed = writer.entries.propose(flow, permissions.state, vec![request], deadline).await.remove(0);
-            match if is_in_doubt { proposed.of_second_copy() } else { proposed } {
-                // A change of leader ends the wait for the leader's reply, and a second renewal does no harm.
-                Proposed::Done(Err(Error::Unknown(Unknown::Log(RequestError::Unknown { .. }))))
-                    if is_renewal && Instant::now() < deadline =>
-                {
-                    is_in_doubt = true
-                }
-                Proposed::Done(outcome) => return outcome_in(outcome?),
-                Proposed::UsersChanged(_) => {}
+    /// Renews these leases together, and returns a reply or an error for each lease, in order. The errors are those of
+    /// [`MvccWriter::execute`].
+    ///
+    /// A change of leader ends the wait for the leader's reply. The renewal is then repeated, which does no harm.
+    pub async fn renew(&self, principal: &Principal, leases: &[LeaseId]) -> Vec<Result<Reply, Error>> {
+        let deadline = self.deadline();
+        self.writer.renewal_pace.wait_for_turn(principal, deadline).await;
+        let submit = async |leases: &[LeaseId]| {
+            let commands = Vec::from_iter(leases.iter().map(|&lease| Command::Lease(LeaseCommand::Renew { lease })));
+            self.submit_all(principal, &commands, &self.renewal_memory, deadline).await
+        };
+        let is_lost = |outcome: &Result<Reply, Error>| {
+            matches!(outcome, Err(Error::Unknown(Unknown::Log(RequestError::Unknown { .. }))))
+        };
+        let mut outcomes = submit(leases).await;
+        for _ in 1..ATTEMPTS_MAX {
+            let (lost, leases): (Vec<_>, Vec<LeaseId>) =
+                outcomes.iter_mut().zip(leases).filter(|(outcome, _)| is_lost(outcome)).unzip();
+            if lost.is_empty() || Instant::now() >= deadline {
+                break;
+            }
+            for (outcome, repeated) in lost.into_iter().zip(submit(&leases).await) {
+                *outcome = repeated.map_err(of_second_copy);
             }
         }
-        Err(AuthError::Changing.into())
+        outcomes
+    }
+
+    fn deadline(&self) -> Instant {
+        Instant::now() + crate::deadline::limit(self.writer.backend.settings.request_timeout)
+    }
+
+    async fn submit(&self, principal: &Principal, command: &Command) -> Result<Reply, Error> {
+        self.submit_all(principal, std::slice::from_ref(command), &self.write_memory, self.deadline()).await.remove(0)
+    }
+
+    /// Executes commands that need the same permission. A command is proposed again if the users have changed before it.
+    async fn submit_all(
+        &self,
+        principal: &Principal,
+        commands: &[Command],
+        memory: &MemoryPool,
+        deadline: Instant,
+    ) -> Vec<Result<Reply, Error>> {
+        let mut outcomes = Vec::from_iter(commands.iter().map(|_| Err(AuthError::Changing.into())));
+        let mut open = Vec::from_iter(0..commands.len());
+        for _ in 0..ATTEMPTS_MAX {
+            if open.is_empty() {
+                break;
+            }
+            let mut proposed = self.propose(principal, commands, &open, memory, deadline).await.map(Vec::into_iter);
+            open.retain(|at| {
+                match proposed.as_mut().map(Iterator::next) {
+                    Ok(Some(Proposed::Done(outcome))) => outcomes[*at] = outcome.and_then(outcome_in),
+                    Ok(_) => return true,
+                    Err(error) => outcomes[*at] = Err(error.clone()),
+                }
+                false
+            });
+        }
+        outcomes
+    }
+
+    /// Proposes the commands at these positions once.
+    async fn propose(
+        &self,
+        principal: &Principal,
+        commands: &[Command],
+        positions: &[usize],
+        memory: &MemoryPool,
+        deadline: Instant,
+    ) -> Result<Vec<Proposed>, Error> {
+        let (writer, mut requests) = (&self.writer, Vec::with_capacity(positions.len()));
+        let check = |permissions: &Permissions| permissions.check(Need::Mvcc(&commands[0]));
+        let permissions = writer.auth.permissions_for(principal, &check).await?;
+        check(&permissions)?;
+        for at in positions {
+            requests.push(writer.check_mvcc(permissions.name_user(commands[*at].clone())).await?.into_request());
+        }
+        let bytes = requests.iter().map(|request| WRITE_BYTES + request.command.bytes()).sum();
+        let _memory = memory.for_account(permissions.account()).try_reserve(bytes)?;
+        Ok(writer.entries.propose(flow_of(principal, &permissions), permissions.state, requests, deadline).await)
     }
 
     async fn compact(&self, principal: &Principal, revision: i64) -> Result<Reply, Error> {

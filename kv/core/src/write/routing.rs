@@ -40,7 +40,11 @@ impl Writer {
             let outcomes = Box::pin(self.execute_routed(principal, requests, deadline)).await;
             return outcomes.unwrap_or_else(|error| vec![Err(error); count]);
         }
-        self.propose(principal, requests.into_iter().map(Checked::into_request).collect(), deadline).await
+        let requests = Vec::from_iter(requests.into_iter().map(Checked::into_request));
+        if matches!(requests[..], [Request { command: Command::KeepAlive { .. }, .. }]) {
+            Box::pin(self.renewal_pace.wait_for_turn(principal, deadline)).await;
+        }
+        self.propose(principal, requests, deadline).await
     }
 
     async fn execute_routed(

@@ -81,6 +81,17 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn the_renewals_of_a_batch_share_an_entry_and_get_their_own_replies() {
+        let log = FakeLog::alone();
+        let (writer, principal) = (log.service().mvcc_writer(), anonymous());
+        writer.execute(&principal, mvcc::Command::Lease(LeaseCommand::Grant { lease: LEASE, ttl_s: 5 })).await.unwrap();
+        log.outcomes.lock().push_back(Outcome::AppliedUnknown);
+        let outcomes = writer.renew(&principal, &[LeaseId(2), LEASE, LeaseId(3)]).await;
+        assert!(matches!(outcomes[..], [Err(Error::Mvcc(_)), Ok(_), Err(Error::Mvcc(_))]), "{outcomes:?}");
+        assert_eq!(*log.batches.lock(), [1, 3, 3]);
+    }
+
+    #[tokio::test]
     async fn a_renewal_is_not_reported_as_rejected_if_its_first_copy_may_have_taken_effect() {
         for is_early_reply in [false, true] {
             let log = FakeLog::alone();

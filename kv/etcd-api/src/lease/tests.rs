@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::stream;
+use futures_util::TryStreamExt;
 use kv_api::mvcc::{Op, Put};
 use runtime::time::Instant;
 use tonic::Code;
@@ -18,19 +18,19 @@ fn start() -> (TestNode, LeaseService) {
 }
 
 /// Returns the id and the time to live of each response.
-async fn renew_all<F: Future<Output = Result<Reply, Error>> + Send + 'static>(
+async fn renew_all<F: Future<Output = Vec<Result<Reply, Error>>> + Send + 'static>(
     node: &TestNode,
-    renew: impl Fn(LeaseId) -> F + Send + 'static,
+    renew: impl Fn(Vec<LeaseId>) -> F + Send + 'static,
     ids: Vec<i64>,
 ) -> Result<Vec<(i64, i64)>, Status> {
     let requests = stream::iter(ids).map(|id| Ok(LeaseKeepAliveRequest { id })).boxed();
     keep_alive(node.store.clone(), requests, renew).map_ok(|response| (response.id, response.ttl)).try_collect().await
 }
 
-/// Takes as many milliseconds as the lease's id says, and then fails.
-async fn fail_slowly(lease: LeaseId, error: Error) -> Result<Reply, Error> {
-    runtime::time::sleep(Duration::from_millis(lease.0.unsigned_abs())).await;
-    Err(error)
+/// Takes as many milliseconds as the first lease's id says, and then fails.
+async fn fail_slowly(leases: Vec<LeaseId>, error: Error) -> Vec<Result<Reply, Error>> {
+    runtime::time::sleep(Duration::from_millis(leases[0].0.unsigned_abs())).await;
+    vec![Err(error); leases.len()]
 }
 
 #[tokio::test]
@@ -88,7 +88,9 @@ async fn a_revocation_that_the_read_barrier_applies_denies_the_read() {
 #[tokio::test(start_paused = true)]
 async fn renewals_overlap_up_to_a_bound_and_get_responses_in_order() {
     let (node, not_found) = (TestNode::new(), |lease| fail_slowly(lease, Rejection::LeaseNotFound.into()));
-    assert_eq!(renew_all(&node, not_found, vec![30, 10, 20]).await.unwrap(), [(30, 0), (10, 0), (20, 0)]);
+    let ids = [30, 10, 20].map(|id| vec![id; BATCH_RENEWALS_MAX]).concat();
+    assert!(renew_all(&node, not_found, ids.clone()).await.unwrap().into_iter().eq(ids.into_iter().map(|id| (id, 0))));
+    const RENEWALS_MAX: usize = BATCHES_MAX * BATCH_RENEWALS_MAX;
     for (count, seconds) in [(RENEWALS_MAX, 1), (RENEWALS_MAX + 1, 2)] {
         let since = Instant::now();
         renew_all(&node, not_found, vec![1000; count]).await.unwrap();
