@@ -171,10 +171,19 @@ impl<'a, 's> Evaluator<'a, 's> {
                 true => selection.push(key, item),
                 false => {}
             }
+            // Without a limit, no later item can make the result smaller. A command's rejection must name the same size
+            // in every build, so only a read ends early.
+            if !self.is_command && range.limit.is_none() {
+                Rejection::check_size(Quantity::ResultBytes, selection.bytes, self.result.bytes_max)?;
+            }
             Ok(())
         })?;
         selection.sort_and_truncate();
         self.result.spend(selection.bytes)?;
+        if !self.is_command && !range.keys_only && selection.items.len() > 1 {
+            let read = OrderedRead { store: self.store, view, spend: &|bytes| self.work.spend(bytes) };
+            return Ok(Outcome::Range { items: read.load(selection.items)?, more: selection.more, count });
+        }
         let mut items = Vec::with_capacity(selection.items.len());
         for (key, item) in selection.items {
             let item = match item {

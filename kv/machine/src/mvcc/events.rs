@@ -1,6 +1,8 @@
 //! Reads pages of events for watches. Unlike the pages of [`changes`](super::changes), they contain whole revisions,
 //! unless a revision has megabytes of events.
 
+use std::ops::ControlFlow;
+
 use kv_api::Item;
 use kv_api::mvcc::{Event, EventPage, EventQuery, Rejection};
 
@@ -15,6 +17,32 @@ const PAGE_CHANGES: usize = 4096;
 const LAST_STEP_CHANGES: u64 = 32;
 /// A page ends within its only revision at this size. The previous items of a range delete may be the whole store.
 const PAGE_BYTES_MAX: usize = 2 << 20;
+
+/// Ends a page before a revision that would probably not fit, so that its changes are not read in vain.
+#[derive(Default)]
+struct Forecast {
+    /// The revision of the last change that was passed, and of the last wanted change.
+    revision: u64,
+    wanted_revision: u64,
+    /// The number of revisions with wanted changes, and the size of those changes.
+    revisions: usize,
+    bytes: usize,
+    is_full: bool,
+}
+
+impl Forecast {
+    fn accept(&mut self, revision: u64, wanted_bytes: Option<usize>, bytes_max: usize) -> ControlFlow<()> {
+        if revision != self.revision {
+            self.is_full = self.bytes.checked_div(self.revisions).is_some_and(|mean| self.bytes + mean > bytes_max);
+            self.revision = revision;
+        }
+        if let Some(bytes) = wanted_bytes {
+            self.revisions += usize::from(std::mem::replace(&mut self.wanted_revision, revision) != revision);
+            self.bytes += bytes;
+        }
+        if self.is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    }
+}
 
 /// Reads a page. Revisions before `compacted` are rejected, and the events at `compacted` have no previous items.
 pub(crate) fn read(history: &History<'_>, query: &EventQuery, compacted: u64) -> Result<EventPage, OpError> {
@@ -32,8 +60,9 @@ pub(crate) fn read(history: &History<'_>, query: &EventQuery, compacted: u64) ->
     let mut numbers = history.seek(revision)? + query.changes_passed..end;
     // `earlier` counts the events before `revision`.
     let (mut earlier, mut bytes, mut passed) = (0, 0, 0);
-    let mut skipper = Skipper::new(history, &query.keys);
-    'page: while !numbers.is_empty() {
+    let (mut skipper, mut forecast) = (Skipper::new(history, &query.keys), Forecast::default());
+    let bytes_max = query.bytes_max.min(PAGE_BYTES_MAX);
+    'page: while !numbers.is_empty() && !forecast.is_full {
         if !history.may_block && passed > 2 * PAGE_CHANGES {
             return Err(ReadError::Removed.into());
         }
@@ -49,7 +78,9 @@ pub(crate) fn read(history: &History<'_>, query: &EventQuery, compacted: u64) ->
             }
         }
         let mut visited = numbers.start..visit_end;
-        let chunk = history.next_chunk(&mut visited, &query.keys)?;
+        // The skipped changes may end within a revision.
+        forecast.revision = revision;
+        let chunk = history.next_chunk(&mut visited, &query.keys, |at, bytes| forecast.accept(at, bytes, bytes_max))?;
         numbers.start = visited.start;
         for (next, record) in chunk {
             if next != revision {
@@ -67,7 +98,7 @@ pub(crate) fn read(history: &History<'_>, query: &EventQuery, compacted: u64) ->
             }
             let event = event_of(history, record, query.with_previous && revision > compacted)?;
             bytes += event_bytes(&event);
-            if earlier > 0 && (events.len() >= query.events_max || bytes > query.bytes_max.min(PAGE_BYTES_MAX)) {
+            if earlier > 0 && (events.len() >= query.events_max || bytes > bytes_max) {
                 events.truncate(earlier);
                 return Ok(EventPage { events, next_revision: revision, changes_passed: 0 });
             }

@@ -18,6 +18,7 @@ use parking_lot::RwLockReadGuard;
 use super::OpError;
 use super::lazy_item::LazyItem;
 use crate::state::recent::RecentChange;
+use crate::state::scan::charge_bytes;
 use crate::state::store::{ReadError, Store};
 use crate::state::{IndexedItem, State};
 use crate::tables::block::scan_changes;
@@ -152,15 +153,19 @@ impl History<'_> {
     }
 
     /// Reads a chunk from the front of `numbers`, and advances `numbers` past it. Returns the revision of each change,
-    /// and the change itself if its key is in `keys`.
+    /// and the change itself if its key is in `keys`. The chunk ends early if `accept` breaks, which gets the revision of each
+    /// change, and its size if its key is in `keys`.
     pub(super) fn next_chunk(
         &self,
         numbers: &mut Range<u64>,
         keys: &KeyRange,
+        mut accept: impl FnMut(u64, Option<usize>) -> ControlFlow<()>,
     ) -> Result<Vec<(u64, Option<Record>)>, ReadError> {
         let mut chunk = Vec::new();
         self.walk(&mut (numbers.start..numbers.end.min(numbers.start + CHUNK_CHANGES)), |number, change| {
-            chunk.push((change.revision(), keys.contains(change.key()).then(|| change.to_record(number))));
+            let is_wanted = keys.contains(change.key());
+            accept(change.revision(), is_wanted.then(|| charge_bytes(change.key(), change.value_bytes())))?;
+            chunk.push((change.revision(), is_wanted.then(|| change.to_record(number))));
             ControlFlow::Continue(())
         })?;
         numbers.start += chunk.len() as u64;

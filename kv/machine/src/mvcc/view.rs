@@ -4,6 +4,8 @@
 //! change, so a scan of the rest of the change log finds it. This serves older revisions, and lets a large range
 //! release the lock between chunks of keys. A read in key order avoids that scan; see [`ordered`](super::ordered).
 
+use std::ops::ControlFlow;
+
 use bytes::Bytes;
 use consensus_api::Data;
 use kv_api::KeyRange;
@@ -115,7 +117,7 @@ impl View {
         let mut numbers = self.next_number..chunks.last().map_or(0, |chunk| chunk.next_number);
         let mut passed = 0;
         while !numbers.is_empty() {
-            let changes = history.next_chunk(&mut numbers, keys)?;
+            let changes = history.next_chunk(&mut numbers, keys, |_, _| ControlFlow::Continue(()))?;
             passed += changes.len();
             for change in changes.into_iter().filter_map(|(_, change)| change) {
                 let at = chunks.partition_point(|chunk| chunk.end.as_ref().is_some_and(|end| end.0 <= change.key));

@@ -15,14 +15,12 @@ use super::scan::Located;
 use super::store::{ReadError, Store};
 use super::value_cache::BlockId;
 use crate::error::KvError;
-use crate::tables::block::{Block, scan_changes};
+use crate::tables::block::{Block, IndexedBlock, scan_changes};
 use crate::tables::record::{StoredChange, StoredValue, is_long};
 use crate::tables::schema::{CHANGES, VALUES};
 
 /// An item of a page whose value is in a block.
 struct Wanted {
-    /// The key of the block.
-    last: u64,
     /// The position of the item in the page.
     at: usize,
     indexed: IndexedItem,
@@ -60,19 +58,23 @@ impl Store {
                 }
                 Located::InTable(indexed) => {
                     let without_value = indexed.with_value(Data::default());
-                    wanted.push(Wanted { last: self.block_of(&indexed), at, indexed });
+                    wanted.push(Wanted { at, indexed });
                     without_value
                 }
             };
             items.push(ScanItem { key: key.into(), item });
         }
-        wanted.sort_unstable_by_key(|wanted| (wanted.last, wanted.indexed.number));
-        for in_block in wanted.chunk_by(|one, next| one.last == next.last) {
-            match self.fill_from_block(in_block, &mut items) {
+        wanted.sort_by_cached_key(|wanted| wanted.indexed.number);
+        let mut rest = &wanted[..];
+        while let Some(first) = rest.first() {
+            let last = self.block_of(&first.indexed);
+            let in_block;
+            (in_block, rest) = rest.split_at(rest.iter().take_while(|wanted| wanted.indexed.number <= last).count());
+            match self.fill_from_block(last, in_block, &mut items) {
                 // The changes may be in other blocks; see `read_change`.
                 Err(ReadError::Removed) => {
-                    for Wanted { last, at, indexed } in in_block {
-                        let value = self.read_short_value(*last, &items[*at].key, indexed)?;
+                    for Wanted { at, indexed } in in_block {
+                        let value = self.read_short_value(last, &items[*at].key, indexed)?;
                         items[*at].item.value = value;
                     }
                 }
@@ -89,24 +91,29 @@ impl Store {
     }
 
     /// Sets the values of items that share a block, and whose numbers ascend.
-    fn fill_from_block(&self, wanted: &[Wanted], items: &mut [ScanItem]) -> Result<(), ReadError> {
-        let id = BlockId { generation: self.generation(), last: wanted[0].last };
-        let cached = self.values.get_block(id);
-        let is_cached = cached.is_some();
-        let stored = cached.map_or_else(|| self.read_record(CHANGES, id.last), Ok)?;
-        let mut block = Block::parse(id.last, &stored)?;
+    fn fill_from_block(&self, last: u64, wanted: &[Wanted], items: &mut [ScanItem]) -> Result<(), ReadError> {
+        let id = BlockId { generation: self.generation(), last };
+        if let Some(cached) = self.values.get_block(id) {
+            for Wanted { at, indexed } in wanted {
+                let change = cached.get(last - indexed.number).ok_or(ReadError::Removed)?;
+                items[*at].item.value = Data(Bytes::copy_from_slice(value_in(change, &items[*at].key, indexed)?));
+            }
+            return Ok(());
+        }
+        let stored = self.read_record(CHANGES, last)?;
+        let mut block = Block::parse(last, &stored)?;
         let is_mostly_unused = 2 * wanted.len() < block.members().bits.count_ones() as usize;
         // The caller has reserved memory for the values, so they must not keep a much larger block alive.
         let wanted_bytes: usize = wanted.iter().map(|wanted| wanted.indexed.value_bytes()).sum();
         let shares_block = wanted_bytes >= stored.len() / 8 * 7;
-        for Wanted { at, indexed, .. } in wanted {
+        for Wanted { at, indexed } in wanted {
             let change = block.seek(indexed.number)?.ok_or(ReadError::Removed)?;
             let value = value_in(change, &items[*at].key, indexed)?;
             let value = if shares_block { stored.slice_ref(value) } else { Bytes::copy_from_slice(value) };
             items[*at].item.value = Data(value);
         }
-        if is_mostly_unused && !is_cached {
-            self.values.insert_block(id, stored);
+        if is_mostly_unused {
+            self.values.insert_block(id, IndexedBlock::new(last, &stored)?);
         }
         Ok(())
     }
@@ -174,7 +181,7 @@ mod tests {
     use consensus_api::{
         Ballot, Entry, LogIndex, LogTime, Payload, RequestId, StateMachine, Table, TableBatch, TableRead, Tables, Visit,
     };
-    use kv_api::{Command, Expect, KeyRange};
+    use kv_api::{Command, Expect, KeyRange, mvcc};
     use memory::MemoryTables;
 
     use super::*;
@@ -242,6 +249,16 @@ mod tests {
         let (machine, tables) = stored_keys();
         let page = machine.reader().scan(&KeyRange::default(), ScanLimits::default()).unwrap();
         assert!(page.items.iter().map(|found| found.item.value[999]).eq(0..200));
+        assert_eq!(tables.reads.load(Ordering::Relaxed), 200_usize.div_ceil(9));
+    }
+
+    #[test]
+    fn a_sorted_range_reads_each_block_once() {
+        let (machine, tables) = stored_keys();
+        let range = mvcc::Range { is_descending: true, ..mvcc::Range::new(KeyRange::between(vec![0], vec![200])) };
+        let reply = machine.reader().read(&mvcc::Op::Range(range)).unwrap().unwrap();
+        let mvcc::Outcome::Range { items, .. } = reply.outcome else { panic!("{reply:?}") };
+        assert!(items.iter().map(|found| found.item.value[999]).eq((0..200).rev()));
         assert_eq!(tables.reads.load(Ordering::Relaxed), 200_usize.div_ceil(9));
     }
 

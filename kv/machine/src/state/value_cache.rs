@@ -13,6 +13,7 @@ use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 
 use super::IndexedItem;
+use crate::tables::block::IndexedBlock;
 
 /// The memory that a cached value uses beyond its allocation: its slot and its reference count.
 const ENTRY_BYTES: usize = 144;
@@ -64,13 +65,13 @@ impl ValueCache {
         }
     }
 
-    pub(crate) fn get_block(&self, block: BlockId) -> Option<Bytes> {
-        self.0.get()?.get(&Key::Block(block))
+    pub(crate) fn get_block(&self, block: BlockId) -> Option<IndexedBlock> {
+        self.0.get()?.get(&Key::Block(block)).map(IndexedBlock)
     }
 
-    pub(crate) fn insert_block(&self, block: BlockId, stored: Bytes) {
+    pub(crate) fn insert_block(&self, block: BlockId, IndexedBlock(bytes): IndexedBlock) {
         if let Some(cache) = self.0.get() {
-            cache.insert(Key::Block(block), stored);
+            cache.insert(Key::Block(block), bytes);
         }
     }
 }

@@ -204,6 +204,34 @@ impl<'a> Iterator for Block<'a> {
     }
 }
 
+/// A block in memory, in which a change is found without reading the changes before it. The bytes begin with the offset of each
+/// possible change as a `u16`, or zero if the block lacks that change.
+pub(crate) struct IndexedBlock(pub(crate) Bytes);
+
+impl IndexedBlock {
+    const OFFSETS_BYTES: usize = u64::BITS as usize * size_of::<u16>();
+
+    /// Indexes the record with the key `last`.
+    pub(crate) fn new(last: u64, stored: &[u8]) -> Result<IndexedBlock, KvError> {
+        let mut block = Block::parse(last, stored)?;
+        let mut bytes = [&[0; IndexedBlock::OFFSETS_BYTES], block.rest].concat();
+        loop {
+            let offset = u16::try_from(bytes.len() - block.rest.len()).map_err(|_| damaged(last, "it is too long"))?;
+            let Some((number, _)) = block.next().transpose()? else { return Ok(IndexedBlock(bytes.into())) };
+            // The cast is exact: a distance within a block.
+            let at = (last - number) as usize * size_of::<u16>();
+            bytes[at..][..size_of::<u16>()].copy_from_slice(&offset.to_le_bytes());
+        }
+    }
+
+    /// Returns the change that is `distance` changes before the key of the block, if the block has it.
+    pub(crate) fn get(&self, distance: u64) -> Option<StoredChange<'_>> {
+        let offsets = self.0[..IndexedBlock::OFFSETS_BYTES].as_chunks().0;
+        let offset = u16::from_le_bytes(*offsets.get(usize::try_from(distance).ok()?)?);
+        StoredChange::take(&mut self.0.get(usize::from(offset)..).filter(|_| offset > 0)?)
+    }
+}
+
 pub(crate) fn damaged(last: u64, reason: impl ToString) -> KvError {
     KvError::damaged(format!("the block of changes that ends with change {last}"), reason)
 }
@@ -266,6 +294,23 @@ mod tests {
             }).unwrap();
             let expected = sizes.range(start..start + count).map(|(number, bytes)| (*number, *number, *bytes));
             prop_assert_eq!(found, expected.collect::<Vec<_>>());
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn an_indexed_block_has_exactly_the_changes_of_its_record(
+            sizes in btree_map(1_u64..200, prop_oneof![9 => 0_usize..50, 1 => 4000_usize..4200], 1..100),
+        ) {
+            let (tables, blocks) = write(sizes.clone());
+            for (members, _) in blocks {
+                let stored = tables.get(CHANGES, &number_key(members.last)).unwrap().unwrap();
+                let block = IndexedBlock::new(members.last, &stored).unwrap();
+                for number in 0..=members.last {
+                    let found = block.get(members.last - number).map(|change| (change.revision, change.value_bytes()));
+                    prop_assert_eq!(found, members.contains(number).then(|| (number, sizes[&number])));
+                }
+            }
         }
     }
 

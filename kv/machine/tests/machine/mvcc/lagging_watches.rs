@@ -89,3 +89,21 @@ fn a_page_passes_few_enough_long_keys_for_the_next_watch_to_find_them_in_memory(
     let (_, pages) = events(&kv, &KeyRange::key("absent"), 2, 1000);
     assert!(pages >= 3, "12 MB of keys take {pages} pages, and a node keeps 8 MiB");
 }
+
+#[test]
+fn small_pages_have_whole_revisions_and_lose_no_change() {
+    let mut kv = TestKv::with_memory((0, 0));
+    fill(&mut kv, 2000);
+    for keys in [KeyRange::prefix("1"), KeyRange::prefix("2"), all_keys()] {
+        for bytes_max in [1, 300, 3000] {
+            let (mut query, mut all) = (EventQuery { keys: keys.clone(), bytes_max, ..query(2) }, Vec::new());
+            while query.from_revision <= kv.machine.revision() {
+                let page = kv.reader().events(&query).unwrap().unwrap();
+                assert!(page.next_revision > query.from_revision && page.changes_passed == 0);
+                all.extend(page.events.into_iter().map(|event| event.change));
+                query.from_revision = page.next_revision;
+            }
+            assert!(all == native(&kv, &keys, 2, usize::MAX).0, "{keys:?} {bytes_max}");
+        }
+    }
+}
