@@ -322,6 +322,7 @@ bench: deps
 # the first build takes minutes.
 compare: deps
 	$(if $(filter all,$(PLAN))$(findstring -etcd-,$(PLAN))$(findstring aged-store,$(PLAN))$(findstring kubernetes,$(PLAN)),scripts/get-etcd)
+	$(if $(filter all,$(PLAN))$(findstring -etcd-features,$(PLAN)),ETCD_PROGRAM=etcdctl scripts/get-etcd)
 	$(if $(filter all,$(PLAN))$(findstring zookeeper,$(PLAN)),scripts/get-etcd && scripts/get-zookeeper)
 	$(if $(filter all,$(PLAN))$(findstring kubernetes,$(PLAN)),scripts/get-kubernetes)
 	$(BUILD_RELEASE) --bin kv-engines --bin compare

@@ -1,9 +1,9 @@
 //! Measures the points of a round.
 //!
 //! ```text
-//!   round ──▶ cluster (nodes, links) ─┬─▶ aging, load: generator, event, readings ──▶ load_figures ───┬─▶ Point
-//!                                     ├─▶ ranges, or kubernetes with apiserver ──▶ closed_loop ───────┤
-//!                                     └─▶ open_tail, storage ────────────────────────────────────────┘
+//!   round ──▶ cluster (nodes, links) ─┬─▶ aging, load: generator, event, readings ──▶ load_figures ────┬─▶ Point
+//!                                     ├─▶ ranges, features, or kubernetes and apiserver ─▶ closed_loop ┤
+//!                                     └─▶ open_tail, storage ─────────────────────────────────────────┘
 //!   simulated ──▶ the subject's program, in virtual time ──▶ load_figures ──▶ Point
 //! ```
 
@@ -14,6 +14,7 @@ mod cluster;
 mod command_line;
 mod event;
 mod faulty_disk;
+mod features;
 mod generator;
 mod kubernetes;
 mod leader_cpu;

@@ -8,6 +8,7 @@ mod case;
 mod cloud_regions;
 mod event;
 mod expand;
+mod feature;
 mod own_load;
 mod paper;
 mod regions;
@@ -27,6 +28,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::case::Case;
 pub(crate) use self::cloud_regions::SOURCE as CLOUD_REGIONS_SOURCE;
+pub(crate) use self::feature::{Feature, Input};
 pub(crate) use self::own_load::{Kubernetes, Ranges, Storage};
 pub(crate) use self::paper::{Paper, Published, PublishedFigure, Verified};
 #[cfg(test)]
@@ -301,6 +303,9 @@ impl Plan {
 
     fn check_cases(&self) -> Result<(), String> {
         let mut names = BTreeSet::new();
+        if self.times_features() && self.cases.iter().any(|case| case.feature.is_none()) {
+            return Err("give every case a feature, or move the other cases to a plan of their own".to_owned());
+        }
         for case in &self.cases {
             if let Some(name) = case.without.iter().find(|it| **it == self.baseline || self.subject(it).is_none()) {
                 let case = &case.name;
@@ -370,6 +375,10 @@ impl Plan {
     /// Returns the case of each region with clients in a measured case.
     pub(crate) fn derived_cases<'a>(&'a self, of: &'a Case) -> impl Iterator<Item = &'a Case> {
         self.cases.iter().filter(|case| case.derived.as_ref().is_some_and(|derived| derived.case == of.name))
+    }
+
+    pub(crate) fn times_features(&self) -> bool {
+        self.cases.iter().any(|case| case.feature.is_some())
     }
 
     pub(crate) fn needs_apiserver(&self) -> bool {

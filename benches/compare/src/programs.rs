@@ -79,6 +79,12 @@ impl Programs {
             self.add(&path, if subject.is_engine() { "correct program" } else { &fetch })?;
             let generator = self.generator_of(subject).to_owned();
             self.add(&generator, if subject.generator.is_some() { "correct generator" } else { &fetch })?;
+            let has_commands = plan.cases.iter().any(|case| case.command_line && case.measures(name));
+            if let Some(missing) = Some(self.command_line_of(subject)).filter(|it| has_commands && !it.exists()) {
+                return Err(
+                    format!("{} is missing; run ETCD_PROGRAM=etcdctl scripts/get-etcd", missing.display()).into()
+                );
+            }
             if !subject.is_engine() || (options.is_empty() && !has_case_options) {
                 continue;
             }
@@ -143,6 +149,12 @@ impl Programs {
             _ if subject.is_zookeeper() => Path::new(ZOOKEEPER_PATH),
             _ => &self.default,
         })
+    }
+
+    /// Returns the program that has the subject's commands.
+    pub(crate) fn command_line_of(&self, subject: &Subject) -> PathBuf {
+        let path = self.path_of(subject);
+        if subject.is_etcd() { path.with_file_name("etcdctl") } else { Path::new(".").join(path) }
     }
 
     pub(crate) fn generator_of<'a>(&'a self, subject: &'a Subject) -> &'a Path {

@@ -5,6 +5,7 @@
 //!   section ─┬─ answer                    the winner of each case
 //!            ├─ sentences ── words        what a plan found, in three sentences
 //!            ├─ papers                    published figures beside ours, in place of these two
+//!            ├─ ranking                   the features by their speed, in place of these two and the plots
 //!            ├─ calibration               a simulation beside a real run
 //!            ├─ plots ────── svg, axis
 //!            ├─ regions ──── plots        the latencies beside their lower bound
@@ -21,6 +22,7 @@ mod leader;
 mod papers;
 mod plots;
 mod pods;
+mod ranking;
 mod regions;
 mod section;
 mod sentences;

@@ -199,7 +199,9 @@ fn check_hosts(arguments: &Arguments, case: &Case) -> Result<(), BoxError> {
         return Err("more than 9 nodes, or a window of more than an hour, need --simulated".into());
     }
     if arguments.is_remote() && case.needs_one_machine() {
-        return Err("links, regions, mtu_bytes, faults of disks, ranges and kubernetes need one machine".into());
+        return Err(
+            "links, regions, mtu_bytes, faults of disks, ranges, kubernetes and features need one machine".into()
+        );
     }
     case.mtu_bytes.map_or(Ok(()), check_namespace)
 }

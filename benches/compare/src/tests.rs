@@ -55,6 +55,19 @@ fn run(results: &Results) -> &Experiment {
     &results.experiments["plan"]
 }
 
+#[test]
+fn features_are_ranked_from_the_slowest_and_steep_growth_is_flagged() {
+    let plan = "subjects = ['etcd', 'raft']\nbaseline_once = true\nsweep = { scale = [1, 10] }\n\
+        cases = [{ name = 'quick', feature = 'get' }, { name = 'steep', feature = 'list', size = 100 }]";
+    let times_us = [[40.0, 10.0], [400.0, 100.0], [100.0, 100.0], [1000.0, 2000.0]];
+    let results = results(plan, 3, |_, case, subject| Figures::from([(Figure::MeanUs, times_us[case][subject])]));
+    let page = page(&results, None).1;
+    assert!(page.find("steep: raft").unwrap() < page.find("quick: raft").unwrap(), "{page}");
+    assert!(page.contains("The baseline is faster in 1 of 4 measurements. Growth is worse than linear in 1 row."));
+    assert!(page.contains("0.50\u{a0}×") && page.contains("1,000 keys: "), "{page}");
+    assert_eq!(page.matches(", worse than linear").count(), 1);
+}
+
 /// Writes all files, and returns their directory and the page.
 fn page(results: &Results, other: Option<&Results>) -> (TempDir, String) {
     let directory = TempDir::new().unwrap();

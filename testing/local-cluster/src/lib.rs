@@ -32,5 +32,5 @@ pub use history::Recorder;
 pub use node::LocalNode;
 pub use ports::{base_port, free_port, loopback};
 pub use probe::get;
-pub use program::{program_at, service_beside_this_program};
+pub use program::{certificates, program_at, service_beside_this_program};
 pub use workload::{Worker, Workload};

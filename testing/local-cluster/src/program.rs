@@ -26,7 +26,7 @@ pub fn program_at(program: &Path, directory: &Path) -> Command {
 }
 
 /// Returns the development certificates that the commands of [`program_at`] create and use.
-pub(crate) fn certificates(directory: &Path) -> TlsFiles {
+pub fn certificates(directory: &Path) -> TlsFiles {
     TlsFiles::in_dir(state_home(directory).join("quorate"))
 }
 

@@ -28,6 +28,8 @@ pub(crate) enum Request {
     Ping,
     /// Returns a [`Machine`].
     Describe,
+    /// Returns the directory below which the processes have their files and their development certificates.
+    Directory,
     /// Returns a free port.
     Port,
     /// Stores the certificates for the processes, and uses them for all later requests to nodes.

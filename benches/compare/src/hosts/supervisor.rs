@@ -99,6 +99,7 @@ impl Supervisor {
         Ok(match request {
             Request::Ping => Value::Null,
             Request::Describe => json!(blocking(path(""), inspect::describe).await?),
+            Request::Directory => json!(self.run),
             Request::Port => json!(free_port()?),
             Request::UseTls(certificates) => {
                 json!(self.tls.set(certificates.install(&self.run)?).map_err(|_| "the certificates are set already")?)

@@ -1,4 +1,4 @@
-//! Measures a load that this process generates itself: ranges, or requests to a kube-apiserver.
+//! Measures a load that this process generates itself: ranges, features, or requests to a kube-apiserver.
 //!
 //! ```text
 //!   until idle │ warm-up │ window ──────────── │ last operations │
@@ -38,19 +38,30 @@ pub(super) async fn measure(
     cycle: u64,
     operation: impl AsyncFn(u64) -> Result<(), BoxError>,
 ) -> Result<(Point, Instant), BoxError> {
+    measure_prepared(cluster, kind, cycle, async |number| Ok(number), operation).await
+}
+
+/// Works like [`measure`], but prepares each operation first. The preparation counts for the costs, but not for the latency.
+pub(super) async fn measure_prepared<P>(
+    cluster: &Cluster<'_>,
+    kind: &str,
+    cycle: u64,
+    prepare: impl AsyncFn(u64) -> Result<P, BoxError>,
+    operation: impl AsyncFn(P) -> Result<(), BoxError>,
+) -> Result<(Point, Instant), BoxError> {
     let case = cluster.setup.case;
     wait_until_idle(cluster).await?;
-    run(case, case.warmup_ms, cycle, &operation).await?;
+    run(case, case.warmup_ms, cycle, &prepare, &operation).await?;
     let before = Reading::take(cluster, cluster.running()).await?;
     let began = Instant::now();
-    let latencies = run(case, case.window_ms, cycle, &operation).await?;
+    let latencies = run(case, case.window_ms, cycle, &prepare, &operation).await?;
     let window_ms = began.elapsed().as_millis() as u64;
     let after = Reading::take(cluster, cluster.running()).await?;
     check_leader(cluster).await?;
 
     let completed: u64 = latencies.values().sum();
     let buckets: Vec<(u64, u64)> = latencies.into_iter().collect();
-    let (connections, histograms) = (case.clients.unwrap_or(1), [(kind.to_owned(), buckets)].into());
+    let (connections, histograms) = (case.own_clients(), [(kind.to_owned(), buckets)].into());
     let report = Report { completed, connections, histograms, ..Report::default() };
     let mut point = summarize(&Case { window_ms, ..case.clone() }, &[report])?;
     // Only `kv-service bench` measures these two.
@@ -77,18 +88,20 @@ async fn cpu_s(cluster: &Cluster<'_>) -> Result<f64, BoxError> {
 }
 
 /// Runs the clients of the case for at least this time, and returns the latencies.
-async fn run(
+async fn run<P>(
     case: &Case,
     for_ms: u64,
     cycle: u64,
-    operation: &impl AsyncFn(u64) -> Result<(), BoxError>,
+    prepare: &impl AsyncFn(u64) -> Result<P, BoxError>,
+    operation: &impl AsyncFn(P) -> Result<(), BoxError>,
 ) -> Result<Histogram, BoxError> {
     let (end, limit) = (Instant::now() + Duration::from_millis(for_ms), Duration::from_millis(case.timeout_ms));
     let (next, latencies) = (&Cell::new(0_u64), &RefCell::new(Histogram::new()));
-    let clients = (0..case.clients.unwrap_or(1)).map(|_| async move {
-        while Instant::now() < end || !next.get().is_multiple_of(cycle) {
-            let (number, sent) = (next.replace(next.get() + 1), Instant::now());
-            timeout(limit, operation(number)).await.map_err(|_| "an operation has timed out; raise timeout_ms")??;
+    let clients = (0..case.own_clients()).map(|_| async move {
+        // On a busy machine, a short time may be over before the first operation.
+        while Instant::now() < end || !next.get().is_multiple_of(cycle) || (next.get() == 0 && for_ms > 0) {
+            let (prepared, sent) = (prepare(next.replace(next.get() + 1)).await?, Instant::now());
+            timeout(limit, operation(prepared)).await.map_err(|_| "an operation has timed out; raise timeout_ms")??;
             record(&mut latencies.borrow_mut(), sent.elapsed());
         }
         Ok::<_, BoxError>(())
@@ -124,7 +137,7 @@ mod tests {
             sleep(Duration::from_millis(100)).await;
             Ok::<_, BoxError>(())
         };
-        let latencies = run(&case, 100, 7, &operation).await.unwrap();
+        let latencies = run(&case, 100, 7, &async |number| Ok(number), &operation).await.unwrap();
         assert_eq!(latencies.values().sum::<u64>(), 7);
         assert_eq!(numbers.take(), [0, 1, 2, 3, 4, 5, 6]);
     }

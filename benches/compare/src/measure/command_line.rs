@@ -45,7 +45,8 @@ impl Cluster<'_> {
     fn service_flags(&self, id: u64) -> Vec<String> {
         let (Setup { subject, case, .. }, NodeProcess { host, peer, http, etcd, .. }) = (self.setup, &self.nodes[&id]);
         let mut flags = vec![format!("--id={id}"), format!("--listen={peer}"), format!("--http={http}")];
-        flags.extend((subject.protocol_in(case) == ClientApi::Etcd).then(|| format!("--etcd={etcd}")));
+        let serves_etcd = subject.protocol_in(case) == ClientApi::Etcd || case.feature.is_some();
+        flags.extend(serves_etcd.then(|| format!("--etcd={etcd}")));
         if host.has_tls {
             flags.push(format!("--tls-dir={TLS_DIRECTORY}"));
         } else if !peer.ip().is_loopback() {

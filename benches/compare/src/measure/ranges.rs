@@ -63,15 +63,20 @@ pub(super) fn connect(cluster: &Cluster<'_>) -> KvClient<Channel> {
 
 /// Writes the first key, and every key that is a multiple of `step` keys after it.
 pub(super) async fn write_every(cluster: &Cluster<'_>, step: usize) -> Result<(), BoxError> {
-    let (case, client) = (cluster.setup.case, connect(cluster));
-    let mut numbers: Vec<u64> = (0..case.keys).step_by(step).collect();
+    let case = cluster.setup.case;
+    let mut keys = Vec::from_iter((0..case.keys).step_by(step).map(|number| key(number, case.key_bytes)));
     if case.random_order {
-        numbers.shuffle(&mut rand::rng());
+        keys.shuffle(&mut rand::rng());
     }
-    for in_flight in numbers.chunks(PUTS_PER_TXN * TXNS_IN_FLIGHT) {
-        let txns = in_flight.chunks(PUTS_PER_TXN).map(|numbers| {
-            let success =
-                numbers.iter().map(|number| put(key(*number, case.key_bytes), case.fixed_value_bytes())).collect();
+    write(cluster, &keys, 0).await
+}
+
+/// Writes these keys in this order, with a lease unless `lease` is zero.
+pub(super) async fn write(cluster: &Cluster<'_>, keys: &[String], lease: i64) -> Result<(), BoxError> {
+    let (case, client) = (cluster.setup.case, connect(cluster));
+    for in_flight in keys.chunks(PUTS_PER_TXN * TXNS_IN_FLIGHT) {
+        let txns = in_flight.chunks(PUTS_PER_TXN).map(|keys| {
+            let success = keys.iter().map(|key| put(key.clone(), case.fixed_value_bytes(), lease)).collect();
             let (mut client, txn) = (client.clone(), TxnRequest { success, ..TxnRequest::default() });
             async move { client.txn(txn).await }
         });
@@ -82,10 +87,10 @@ pub(super) async fn write_every(cluster: &Cluster<'_>, step: usize) -> Result<()
 }
 
 /// Returns a put of random bytes, because the store compresses.
-fn put(key: String, value_bytes: usize) -> RequestOp {
+fn put(key: String, value_bytes: usize, lease: i64) -> RequestOp {
     let mut value = vec![0_u8; value_bytes];
     rand::rng().fill(&mut value[..]);
-    let put = PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() };
+    let put = PutRequest { key: key.into(), value: value.into(), lease, ..PutRequest::default() };
     RequestOp { request: Some(request_op::Request::RequestPut(put)) }
 }
 

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::aging::{self, PausedClusters};
 use super::apiserver::Apiserver;
 use super::cluster::{Cluster, Setup};
-use super::{Violation, kubernetes, load, open_tail, ranges, storage};
+use super::{Violation, features, kubernetes, load, open_tail, ranges, storage};
 use crate::figure::Figure;
 use crate::hosts::Hosts;
 use crate::plan::{Case, Plan, Subject};
@@ -85,7 +85,8 @@ impl<'a> Round<'a> {
             clusters.iter_mut().map(|it| within(START_TIMEOUT, "the cluster is not ready", it.start_or_resume()));
         let started = join_all(started).await;
         let load_ms: u64 = cases.iter().map(|case| case.warmup_ms + case.window_ms).sum();
-        let preparation_ms = case.idle_ms + case.keys * PRELOAD_PER_KEY_MS + case.aged_puts * AGING_PER_PUT_MS;
+        let keys = case.keys + cases.iter().filter(|it| it.feature.is_some()).map(Case::input_size).sum::<u64>();
+        let preparation_ms = case.idle_ms + keys * PRELOAD_PER_KEY_MS + case.aged_puts * AGING_PER_PUT_MS;
         let limit = OVERTIME_MAX + Duration::from_millis(load_ms + preparation_ms);
         let outcomes = clusters.iter_mut().zip(started).map(async |(cluster, started)| {
             started?;
@@ -147,9 +148,10 @@ impl<'a> Round<'a> {
             (Some(tail), ..) => Point { figures: open_tail::measure(tail, cluster).await?, ..Point::default() },
             (_, Some(load), _) => ranges::measure(load, cluster).await?,
             (.., Some((load, apiserver))) => kubernetes::measure(load, cluster, apiserver).await?,
-            (None, None, None) => match case.storage {
-                Some(work) => storage::measure(work, cluster).await?,
-                None => load::measure(cluster).await?,
+            (None, None, None) => match (case.storage, case.feature) {
+                (Some(work), _) => storage::measure(work, cluster).await?,
+                (_, Some(feature)) => Box::pin(features::measure(feature, cluster)).await?,
+                (None, None) => load::measure(cluster).await?,
             },
         };
         name_points(self.plan, case, subject, point, true)

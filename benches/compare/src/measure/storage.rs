@@ -57,7 +57,7 @@ async fn backup_share(cluster: &Cluster<'_>) -> Result<f64, BoxError> {
     Ok(backup_bytes(cluster).await? as f64 / before as f64)
 }
 
-async fn backup_bytes(cluster: &Cluster<'_>) -> Result<usize, BoxError> {
+pub(super) async fn backup_bytes(cluster: &Cluster<'_>) -> Result<usize, BoxError> {
     let (mut parts, mut bytes) = (maintenance(cluster).snapshot(SnapshotRequest {}).await?.into_inner(), 0);
     while let Some(part) = parts.message().await? {
         bytes += part.blob.len();
@@ -154,7 +154,7 @@ fn maintenance(cluster: &Cluster<'_>) -> MaintenanceClient<Channel> {
     MaintenanceClient::with_origin(channel, origin)
 }
 
-async fn within_timeout<R>(
+pub(super) async fn within_timeout<R>(
     cluster: &Cluster<'_>,
     work: impl Future<Output = Result<R, BoxError>>,
 ) -> Result<R, BoxError> {

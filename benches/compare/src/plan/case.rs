@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::event::{Event, LinkFaults, RandomFault, RandomFaults, TimedEvent};
 use super::regions::{Derived, Region};
-use super::{Kubernetes, Ranges, Storage, Subject};
+use super::{Feature, Kubernetes, Ranges, Storage, Subject};
 use crate::figure::Figure;
 
 pub(super) const NAME_DEFAULT: &str = "default";
@@ -145,6 +145,19 @@ pub(crate) struct Case {
     pub kubernetes: Option<Kubernetes>,
     /// One piece of work for the storage, in place of `kv-service bench`.
     pub storage: Option<Storage>,
+    /// One feature to time, in place of `kv-service bench`. Either every case of a plan has a feature, or none has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub feature: Option<Feature>,
+    /// Whether the `feature` is used through the command line, and not through `protocol`. For etcd, `etcdctl` must be in
+    /// the same folder as its program.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub command_line: bool,
+    /// The input of the `feature`, before it is multiplied by `scale`.
+    #[serde(skip_serializing_if = "is_one")]
+    pub size: u64,
+    /// The factor for `size`. With `sweep = { scale = [1, 10] }`, the report shows how the time grows with the input.
+    #[serde(skip_serializing_if = "is_one")]
+    pub scale: u64,
     /// Whether the keys of `ranges` or `storage` are written in random order instead of key order.
     pub random_order: bool,
     /// The length to which the keys of `ranges` or `storage` are padded, at most 2,048.
@@ -163,6 +176,10 @@ pub(crate) struct Case {
     pub random_faults: Vec<RandomFaults>,
     /// An election with open entries, in place of a load.
     pub open_tail: Option<OpenTail>,
+}
+
+fn is_one(number: &u64) -> bool {
+    *number == 1
 }
 
 impl Default for Case {
@@ -210,6 +227,10 @@ impl Default for Case {
             ranges: None,
             kubernetes: None,
             storage: None,
+            feature: None,
+            command_line: false,
+            size: 1,
+            scale: 1,
             random_order: false,
             key_bytes: 0,
             backlog: None,
@@ -334,6 +355,7 @@ impl Case {
     /// Returns whether the next case runs on the same cluster: both need the same nodes and the same preparation, which
     /// takes longer than their windows.
     pub(crate) fn shares_cluster_with(&self, next: &Case) -> bool {
+        let input = |case: &Case| case.feature.map(Feature::input);
         let preparation = |case: &Case| Case {
             name: String::new(),
             swept: None,
@@ -344,10 +366,17 @@ impl Case {
             window_ms: 0,
             ranges: case.ranges.and(Some(Ranges::All)),
             kubernetes: case.kubernetes.and(Some(Kubernetes::List)),
+            feature: None,
+            command_line: false,
+            size: 1,
+            scale: 1,
+            protocol: if case.feature.is_some() { ClientApi::Etcd } else { case.protocol },
+            client: case.client.filter(|_| case.feature.is_none()),
             ..case.clone()
         };
         // The work of `storage` changes the keys.
         (self.has_own_load() || self.keeps_cluster())
+            && input(self) == input(next)
             && self.storage.is_none()
             && preparation(self) == preparation(next)
     }
@@ -361,6 +390,7 @@ impl Case {
         match self {
             Case { open_tail: Some(_), .. } => vec![Figure::FirstPutUs, Figure::MovedBytes, Figure::RewrittenEntries],
             Case { storage: Some(storage), .. } => vec![storage.figure()],
+            Case { feature: Some(_), .. } => vec![Figure::MeanUs, Figure::CpuPerOperationUs],
             Case { latency_bound_ms: Some(_), .. } => vec![Figure::SlowShare, Figure::P99Us],
             _ if self.has_faults() => vec![Figure::PauseUs, Figure::P99Us],
             // Below saturation, an open loop has the same throughput with every subject.
@@ -376,7 +406,7 @@ impl Case {
         self.cluster_rules().into_iter().chain(self.load_rules(subject)).try_for_each(check)?;
         self.zookeeper_rules().into_iter().filter(|_| subject.is_zookeeper()).try_for_each(check)?;
         let rules = self.fault_rules(subject).into_iter().chain(self.region_rules());
-        rules.chain(self.own_load_rules(subject)).try_for_each(check)
+        rules.chain(self.feature_rules(subject)).chain(self.own_load_rules(subject)).try_for_each(check)
     }
 
     fn cluster_rules(&self) -> [(bool, &'static str); 10] {
@@ -399,12 +429,12 @@ impl Case {
             // The relay and the other loads run in this process, which is outside the nodes' network namespace.
             (
                 self.mtu_bytes.is_none() || (has_bench_load && !self.needs_relay()),
-                "leave out links, node_rate_bytes_per_s, regions, open_tail, ranges, kubernetes and storage beside mtu_bytes",
+                "leave out links, node_rate_bytes_per_s, regions, open_tail, ranges, kubernetes, storage and feature beside mtu_bytes",
             ),
             (self.aged_puts <= AGED_PUTS_MAX, "set aged_puts to at most 1000000000"),
             (
                 self.aged_puts == 0 || has_bench_load,
-                "leave out open_tail, ranges, kubernetes and storage beside aged_puts",
+                "leave out open_tail, ranges, kubernetes, storage and feature beside aged_puts",
             ),
             // The links are set once, by the numbers of the nodes, and those numbers follow an elected leader.
             (

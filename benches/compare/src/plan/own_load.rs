@@ -1,12 +1,12 @@
-//! The loads that `compare` generates itself, in place of `kv-service bench`: ranges, requests to a kube-apiserver, and
-//! work for the storage.
+//! The loads that `compare` generates itself, in place of `kv-service bench`: ranges, requests to a kube-apiserver,
+//! work for the storage, and [features](super::Feature).
 //!
 //! Their preparation takes longer than their window, so consecutive cases share a cluster where they can.
 
 use serde::{Deserialize, Serialize};
 
 use super::case::Scalar;
-use super::{Case, ClientApi, Subject};
+use super::{Case, ClientApi, Input, Subject};
 use crate::figure::Figure;
 
 const VALUE_BYTES_DEFAULT: usize = 256;
@@ -76,7 +76,13 @@ impl Storage {
 
 impl Case {
     pub(super) fn has_own_load(&self) -> bool {
-        self.ranges.is_some() || self.kubernetes.is_some() || self.storage.is_some()
+        self.ranges.is_some() || self.kubernetes.is_some() || self.storage.is_some() || self.feature.is_some()
+    }
+
+    /// Returns the number of clients of such a load.
+    pub(crate) fn own_clients(&self) -> u64 {
+        let counts_clients = self.feature.is_some_and(|feature| feature.input() == Input::Clients);
+        if counts_clients { self.input_size() } else { self.clients.unwrap_or(1) }
     }
 
     /// Returns the size of the values, or zero if `value_bytes` is not a number.
@@ -102,12 +108,12 @@ impl Case {
             (self.storage != Some(Storage::Install) || self.nodes >= 3, "use at least 3 nodes for an install"),
             (self.key_bytes <= 2048, "set key_bytes to at most 2048"),
             (
-                subject.protocol_in(self) == ClientApi::Etcd,
+                self.feature.is_some() || subject.protocol_in(self) == ClientApi::Etcd,
                 "set protocol to \"etcd\" for ranges, kubernetes or storage",
             ),
             (
                 !has_other_load && !self.has_faults() && self.open_tail.is_none(),
-                "leave out events and the fields of other loads beside ranges, kubernetes or storage",
+                "leave out events and the fields of other loads beside ranges, kubernetes, storage or feature",
             ),
             // A transaction of 128 such values is below etcd's request limit.
             ((16..=8192).contains(&self.fixed_value_bytes()), "set value_bytes to a number from 16 to 8192"),

@@ -45,6 +45,7 @@ impl Case {
             ("ranges", self.ranges.is_some()),
             ("kubernetes", self.kubernetes.is_some()),
             ("storage", self.storage.is_some()),
+            ("feature", self.feature.is_some()),
         ];
         fields.into_iter().find(|(_, is_set)| *is_set).map(|(name, _)| name)
     }

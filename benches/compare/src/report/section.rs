@@ -5,7 +5,7 @@ use compare::units::{Unit, percent, ratio, whole};
 use super::document::{Document, Text};
 use super::plots::Plots;
 use super::sentences::{loads, sentences};
-use super::{answer, calibration, leader, papers, pods, regions, tables, words};
+use super::{answer, calibration, leader, papers, pods, ranking, regions, tables, words};
 use crate::analysis::BUILT_IN_ENGINES;
 use crate::estimate::POWER;
 use crate::figure::Figure;
@@ -43,6 +43,10 @@ impl<'a> Section<'a> {
     pub(super) fn write(&self, document: &mut Document) {
         let (plan, plots) = (&self.run.plan, Plots { name: self.name, runs: &self.runs });
         document.heading(self.name, if plan.question.is_empty() { self.name } else { &plan.question });
+        if plan.times_features() {
+            self.runs.iter().for_each(|(prefix, run)| ranking::write(prefix, run, document));
+            return self.write_ending(document);
+        }
         if let Some(paper) = &plan.paper {
             papers::write(paper, self.run, document);
         } else {
@@ -82,6 +86,11 @@ impl<'a> Section<'a> {
         if !others.is_empty() {
             document.details("More plots", false, |document| document.plots(others));
         }
+        self.write_ending(document);
+    }
+
+    fn write_ending(&self, document: &mut Document) {
+        let plan = &self.run.plan;
         if !plan.predictions.is_empty() {
             let outcomes = plan.predictions.iter().map(|claim| tables::outcome(self.run.judge(claim)).to_owned());
             document.details(&format!("Predictions: {}", words::list(outcomes.collect())), true, |document| {

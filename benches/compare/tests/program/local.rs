@@ -121,6 +121,32 @@ fn every_kind_of_work_for_the_storage_has_its_figure() {
     }
 }
 
+/// Measures the cases of the project's plan of features once each, on tiny inputs.
+fn measure_every_feature(subject: &str) {
+    let plan = include_str!("../../../experiments/23-etcd-features.toml");
+    let cases = plan.lines().filter_map(|line| {
+        let (before, after) = line.split_once(", size = ")?;
+        let after = after.trim_start_matches(|digit: char| digit.is_ascii_digit()).replace(", window_ms = 1000", "");
+        Some(format!("{before}, size = 2{after}"))
+    });
+    let cases = Vec::from_iter(cases);
+    let workspace = Workspace::new(&format!(
+        "subjects = [{subject}]\nbaseline_once = true\ncases = [\n{}\n]\n\
+         defaults = {{ protocol = 'etcd', leader_may_move = true, timeout_ms = 60000, warmup_ms = 0, window_ms = 1 }}",
+        cases.join("\n")
+    ));
+    let said = said(workspace.compare().output().unwrap(), true);
+    assert!(cases.len() > 60 && said.contains(&format!("{} points, 0 failed", cases.len())), "{said}");
+    for point in workspace.experiment()["rounds"][0].as_array().unwrap() {
+        assert!(point["figures"]["mean_us"].as_f64().is_some_and(|us| us > 0.0), "{point}");
+    }
+}
+
+#[test]
+fn every_feature_is_timed_through_each_of_its_interfaces() {
+    measure_every_feature("'quepaxa'");
+}
+
 #[test]
 fn the_keys_that_precede_a_backlog_do_not_count_as_catching_up() {
     let workspace = Workspace::new(
@@ -266,6 +292,15 @@ mod needs_etcd {
         let histograms = workspace.read("out/histograms/plan/round-1.csv");
         assert!(histograms.contains("\netcd,watchers,event,") && histograms.contains("\netcd,f,rmw,"));
         assert!(workspace.read("out/index.html").contains("etcd Version: 3."));
+    }
+}
+
+mod needs_fetched_etcd {
+    #[test]
+    #[ignore = "make test runs it if it can"]
+    fn etcd_and_etcdctl_offer_every_feature() {
+        let etcd = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/etcd/etcd");
+        super::measure_every_feature(&format!("{{ engine = 'etcd', program = '{etcd}' }}"));
     }
 }
 
