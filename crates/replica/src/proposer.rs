@@ -418,7 +418,7 @@ impl<T: Target, R: Borrow<T>> Drop for Slot<T, R> {
         let Some(ticket) = self.ticket.take() else { return };
         let target = Borrow::<T>::borrow(&self.target);
         let (pressure, mut state, now) = (target.current_pressure(), target.proposer().state.lock(), Instant::now());
-        state.gathering.on_replies(self.writes, now - ticket.admitted_at, now);
+        state.gathering.on_replies(self.writes, ticket.admitted_at, now);
         state.window.end(ticket, self.ending, pressure, now);
         // A dispatcher that is cutting has not published its backlog yet.
         if state.has_dispatcher {

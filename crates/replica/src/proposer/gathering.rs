@@ -28,6 +28,8 @@ const PAUSE_DECAY: f64 = 1.17;
 const PAUSE_WRITES_MAX: f64 = 8192.0;
 /// The first pause. A short burst of writes ends before gathering begins.
 const PAUSE_WRITES_INITIAL: usize = 1024;
+/// After this time without a write in flight, the next writes are another load, to which earlier misses do not apply.
+const IDLE_TIME: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub(super) struct Gathering {
@@ -36,6 +38,7 @@ pub(super) struct Gathering {
     /// The most writes that have waited or were in flight together, since the last cut.
     peak: usize,
     return_time: Duration,
+    replied_at: Option<Instant>,
     /// The end of the current wait, if there is one.
     until: Option<Instant>,
     /// Whether an urgent write is among the arrivals.
@@ -53,6 +56,7 @@ impl Gathering {
             in_flight: 0,
             peak: 0,
             return_time: Duration::ZERO,
+            replied_at: None,
             until: None,
             is_hurried: false,
             pause_writes: PAUSE_WRITES_INITIAL as f64,
@@ -94,10 +98,14 @@ impl Gathering {
         self.paused_writes = self.paused_writes.saturating_sub(writes);
     }
 
-    /// Records that these writes have ended after the time `round`.
-    pub(super) fn on_replies(&mut self, writes: usize, round: Duration, now: Instant) {
+    /// Records that these writes have ended, which were cut at `cut_at`.
+    pub(super) fn on_replies(&mut self, writes: usize, cut_at: Instant, now: Instant) {
+        if self.replied_at.replace(now).is_some_and(|earlier| cut_at - earlier >= IDLE_TIME) {
+            self.pause_writes = self.pause_writes.min(PAUSE_WRITES_INITIAL as f64);
+            self.paused_writes = self.paused_writes.min(PAUSE_WRITES_INITIAL);
+        }
         self.in_flight -= writes;
-        self.return_time = round.min(RETURN_TIME_MAX);
+        self.return_time = (now - cut_at).min(RETURN_TIME_MAX);
         self.until = self.until.map(|_| now + self.return_time);
     }
 }

@@ -95,6 +95,19 @@ fn an_open_loop_and_slow_clients_wait_no_longer_than_without_gathering() {
 }
 
 #[test]
+fn the_misses_of_an_earlier_load_do_not_count_after_an_idle_time() {
+    simulation::run(1, async {
+        let cluster = cluster(true);
+        for _ in 0..3 {
+            closed_loop(&cluster, 2, 20 * MILLISECOND).await;
+        }
+        sleep(SECOND).await;
+        closed_loop(&cluster, 2, 200 * MICROSECOND).await;
+        assert!(cluster.entries.lock().iter().rev().take(100).all(|(_, commands)| *commands == 2));
+    });
+}
+
+#[test]
 fn an_urgent_write_ends_the_wait() {
     simulation::run(1, async {
         let cluster = cluster(true);
