@@ -1,7 +1,7 @@
-//! Lets the periodic renewals of many clients share entries, so that **they cost at most one sync per [`TURN_INTERVAL`]**.
+//! Lets the periodic renewals of many clients share entries, so that **their cost does not grow with their rate**.
 //!
-//! A periodic renewal has most of a time to live to spare, so it waits for the next turn. It does not wait if the last turn is
-//! long ago. Nor does it wait if its connection has just renewed, because that client is waiting for its responses.
+//! A periodic renewal has most of a time to live to spare, so it waits for the next turn. It does not wait while renewals
+//! are rare. Nor does it wait if its connection has just renewed, because that client is waiting for its responses.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -15,6 +15,8 @@ use crate::auth::Principal;
 
 /// This is a hundredth of the shortest time to live.
 const TURN_INTERVAL: Duration = Duration::from_millis(10);
+/// A wait saves little unless this many connections have renewed since about the last turn but one.
+const CONNECTIONS_MIN: usize = 3;
 /// A renewal waits for at most one part in this many of its timeout.
 const TIMEOUT_PARTS: u32 = 8;
 
@@ -58,7 +60,7 @@ impl RenewalPace {
 impl Turns {
     fn due(&self, connection: Connection, now: Instant) -> Instant {
         let is_waiting = self.renewed_at.get(&connection).is_some_and(|at| now - *at < TURN_INTERVAL);
-        if is_waiting { now } else { self.next }
+        if is_waiting || self.renewed_at.len() < CONNECTIONS_MIN { now } else { self.next }
     }
 
     fn record(&mut self, connection: Connection, now: Instant) {
@@ -99,9 +101,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_frequent_renewals_of_different_connections_wait_for_their_turn() {
         let (turns, longest) = pace(MILLISECOND, 500, 1000 * MILLISECOND).await;
-        assert!(turns <= 51 && longest <= TURN_INTERVAL, "{turns} turns, {longest:?}");
+        assert!(turns <= 53 && longest <= TURN_INTERVAL, "{turns} turns, {longest:?}");
         assert_eq!(pace(MILLISECOND, 1, 1000 * MILLISECOND).await, (500, Duration::ZERO));
-        assert_eq!(pace(TURN_INTERVAL, 500, 1000 * MILLISECOND).await, (500, Duration::ZERO));
+        assert_eq!(pace(8 * MILLISECOND, 500, 1000 * MILLISECOND).await, (500, Duration::ZERO));
         assert_eq!(pace(MILLISECOND, 500, 16 * MILLISECOND).await.1, 2 * MILLISECOND);
     }
 }
