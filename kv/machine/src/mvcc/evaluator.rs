@@ -14,7 +14,7 @@ use super::lazy_item::LazyItem;
 use super::ordered::{OrderedRead, is_ordered};
 use super::overlay::{ItemMeta, Overlay};
 use super::selection::items_max;
-use super::selection::{Selection, passes_filters};
+use super::selection::{Selection, Unloaded, passes_filters};
 use super::view::{View, Visit};
 use super::{OpError, check_revision};
 use crate::state::owner::Owner;
@@ -163,9 +163,12 @@ impl<'a, 's> Evaluator<'a, 's> {
         self.overlay.index_staged();
         let sorts_values = range.sort_by == SortBy::Value;
         let (mut selection, mut count) = (Selection::new(range, self.result.bytes_max), 0);
+        let read = OrderedRead { store: self.store, view, spend: &|bytes| self.work.spend(bytes) };
+        let mut unloaded = Unloaded::default();
         self.for_each(view, &range.keys, &mut |key, item| {
             count += 1;
             match passes_filters(range, item.meta()) {
+                true if sorts_values && !self.is_command => unloaded.push(key, item, &read, &mut selection)?,
                 true if sorts_values => selection.push(key, LazyItem::Loaded(self.load(key, item)?)),
                 true if range.keys_only => selection.push(key, LazyItem::Loaded(item.without_value())),
                 true => selection.push(key, item),
@@ -178,10 +181,10 @@ impl<'a, 's> Evaluator<'a, 's> {
             }
             Ok(())
         })?;
+        unloaded.load(&read, &mut selection)?;
         selection.sort_and_truncate();
         self.result.spend(selection.bytes)?;
         if !self.is_command && !range.keys_only && selection.items.len() > 1 {
-            let read = OrderedRead { store: self.store, view, spend: &|bytes| self.work.spend(bytes) };
             return Ok(Outcome::Range { items: read.load(selection.items)?, more: selection.more, count });
         }
         let mut items = Vec::with_capacity(selection.items.len());

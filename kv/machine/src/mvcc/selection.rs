@@ -4,7 +4,9 @@ use std::cmp::Ordering;
 
 use kv_api::mvcc::{Range, SortBy};
 
+use super::OpError;
 use super::lazy_item::LazyItem;
+use super::ordered::OrderedRead;
 use super::overlay::ItemMeta;
 use crate::state::index::index_key::IndexKey;
 use crate::state::scan::charge_bytes;
@@ -16,6 +18,9 @@ pub(crate) fn items_max(range: &Range) -> usize {
 
 /// The number of items beyond twice the limit that may accumulate before the next sort.
 const SPARE_ITEMS: usize = 64;
+
+/// The size of the items whose values are read together for a sort by value.
+const UNLOADED_BYTES_MAX: usize = 1 << 20;
 
 type Candidate = (IndexKey, LazyItem);
 
@@ -66,6 +71,37 @@ impl<'a> Selection<'a> {
         }
         self.more |= kept < self.items.len();
         self.items.truncate(kept);
+    }
+}
+
+/// Items that wait for their values before they join a [`Selection`]. Read together, they share the reads of their blocks.
+#[derive(Default)]
+pub(super) struct Unloaded {
+    items: Vec<Candidate>,
+    bytes: usize,
+}
+
+impl Unloaded {
+    pub(super) fn push(
+        &mut self,
+        key: &[u8],
+        item: LazyItem,
+        read: &OrderedRead<'_>,
+        selection: &mut Selection<'_>,
+    ) -> Result<(), OpError> {
+        self.bytes += charge_bytes(key, item.value_bytes());
+        self.items.push((IndexKey::new(key), item));
+        if self.bytes >= UNLOADED_BYTES_MAX { self.load(read, selection) } else { Ok(()) }
+    }
+
+    /// Moves the items into the selection.
+    pub(super) fn load(&mut self, read: &OrderedRead<'_>, selection: &mut Selection<'_>) -> Result<(), OpError> {
+        if !self.items.is_empty() {
+            for found in read.load(std::mem::take(self).items)? {
+                selection.push(&found.key, LazyItem::Loaded(found.item));
+            }
+        }
+        Ok(())
     }
 }
 
