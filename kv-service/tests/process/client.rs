@@ -28,6 +28,9 @@ async fn a_client_reads_writes_and_watches_across_a_leader_failure(engine: &'sta
 
 async fn reads_writes_and_watches(client: &Client) {
     assert_eq!(client.get("a").await.unwrap(), None);
+    let read = client.txn(Txn::new().then(Operation::get("a"))).await.unwrap();
+    assert!(matches!(read.results[..], [OperationResult::Got { item: None }]));
+    assert_eq!(client.session_id(), None, "a transaction that only reads has opened a session");
     let mut watch = client.watch("a", None).await.unwrap();
     let first = client.put("a", "1").await.unwrap();
     assert_eq!(first.version, 1);

@@ -198,7 +198,7 @@ impl Client {
     }
 
     /// Runs a transaction atomically. Comparisons that do not hold are not an error: the reply's `succeeded` is then
-    /// false.
+    /// false. A transaction that only reads needs no session, and fails as a get does.
     pub async fn txn(&self, txn: Txn) -> Result<TxnReply, ClientError> {
         match self.command(Command::Txn(txn)).await? {
             Reply::Txn { succeeded, revision, results } => Ok(TxnReply { succeeded, revision, results }),
@@ -267,9 +267,14 @@ impl Client {
         }
     }
 
-    /// Sends a write, and converts a mismatch or an exceeded size limit into an error.
+    /// Sends a command, and converts a mismatch or an exceeded size limit into an error.
     async fn command(&self, command: Command) -> Result<Reply, ClientError> {
-        match self.send(RequestKind::Write(command)).await? {
+        // In the session, a read would cost a renewal, and so a sync on every node.
+        let kind = match command.is_read_only() {
+            true => RequestKind::Read(Request::Write(command.into())),
+            false => RequestKind::Write(command),
+        };
+        match self.send(kind).await? {
             Response::Reply(Reply::Mismatch { version, mod_revision }) => {
                 Err(ClientError::VersionMismatch { version, mod_revision })
             }
