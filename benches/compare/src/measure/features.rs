@@ -40,7 +40,8 @@ const WORKING_KEYS: u64 = 128;
 
 pub(super) async fn measure(feature: Feature, cluster: &mut Cluster<'_>) -> Result<Point, BoxError> {
     let case = cluster.setup.case;
-    let count = if feature.input() == Input::StoredKeys { case.input_size() } else { WORKING_KEYS };
+    let count =
+        if matches!(feature.input(), Input::StoredKeys | Input::AllKeys) { case.input_size() } else { WORKING_KEYS };
     let keys = &Keys::stored(cluster, count).await?;
     match feature {
         _ if case.command_line => commands::measure(feature, cluster, keys).await,

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::event::{Event, LinkFaults, RandomFault, RandomFaults, TimedEvent};
 use super::regions::{Derived, Region};
-use super::{Feature, Kubernetes, Ranges, Storage, Subject};
+use super::{Feature, Input, Kubernetes, Ranges, Storage, Subject};
 use crate::figure::Figure;
 
 pub(super) const NAME_DEFAULT: &str = "default";
@@ -377,6 +377,7 @@ impl Case {
         // The work of `storage` changes the keys.
         (self.has_own_load() || self.keeps_cluster())
             && input(self) == input(next)
+            && input(self) != Some(Input::AllKeys)
             && self.storage.is_none()
             && preparation(self) == preparation(next)
     }

@@ -41,7 +41,7 @@ pub(crate) enum Feature {
     Replay,
     /// The input is the number of keys in a backup. Interfaces: command line.
     Backup,
-    /// The input is the number of keys that a node reads to check its data. Interfaces: command line.
+    /// The input is the number of keys whose hash a node returns. Interfaces: command line, whose `verify` also reads all data.
     Verify,
     /// The input is the number of keys at a follower that is killed and started again. The operation ends when that node has
     /// counted them. It needs at least 3 nodes.
@@ -83,6 +83,8 @@ pub(crate) enum Input {
     Operations,
     /// The keys are written once, and stay for the following cases.
     StoredKeys,
+    /// The keys are the whole store, so the case needs a cluster of its own.
+    AllKeys,
     /// The keys are written before each operation.
     NewKeys,
     Watches,
@@ -95,7 +97,7 @@ impl Input {
             Input::Clients => "client",
             Input::Bytes => "byte",
             Input::Operations => "operation",
-            Input::StoredKeys | Input::NewKeys => "key",
+            Input::StoredKeys | Input::AllKeys | Input::NewKeys => "key",
             Input::Watches => "watcher",
             Input::Leases => "lease",
         }
@@ -107,7 +109,7 @@ impl Input {
             Input::Clients => 1000,
             Input::Bytes => 1 << 20,
             Input::Operations => 128,
-            Input::StoredKeys | Input::NewKeys => 1_000_000,
+            Input::StoredKeys | Input::AllKeys | Input::NewKeys => 1_000_000,
             Input::Watches | Input::Leases => 10_000,
         }
     }
@@ -122,9 +124,8 @@ impl Feature {
             }
             LargePut | LargeGet => Input::Bytes,
             WriteTransaction | ReadTransaction => Input::Operations,
-            List | ListKeys | Range | DescendingRange | NewestKeys | Count | Replay | Backup | Verify | Restart => {
-                Input::StoredKeys
-            }
+            List | ListKeys | Range | DescendingRange | NewestKeys | Count | Replay => Input::StoredKeys,
+            Backup | Verify | Restart => Input::AllKeys,
             DeletePrefix | Revoke => Input::NewKeys,
             Watch | CreateWatches => Input::Watches,
             RenewAll => Input::Leases,

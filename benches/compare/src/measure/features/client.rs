@@ -13,7 +13,7 @@ use etcd_proto::request_op::Request;
 use etcd_proto::watch_client::WatchClient;
 use etcd_proto::{
     DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
-    WatchCreateRequest, WatchRequest, watch_request,
+    WatchCreateRequest, WatchRequest, WatchResponse, watch_request,
 };
 use futures_util::stream::{self, LocalBoxStream, StreamExt, TryStreamExt};
 use hyper::Uri;
@@ -22,7 +22,7 @@ use kv_client::{
     http,
 };
 use local_cluster::etcd::{Channel, channel, range_request};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use super::keys::{Keys, end_of};
 use super::{TTL, expect};
@@ -73,13 +73,23 @@ impl Grpc {
             let watch = WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
             WatchRequest { request: Some(watch_request::Request::CreateRequest(watch)) }
         };
-        let requests = stream::iter(Vec::from_iter(prefixes.iter().map(create))).chain(stream::pending());
+        // The node ends the watches only once both directions of the stream are dropped.
+        let (is_open, closed) = oneshot::channel::<()>();
+        let requests = stream::iter(Vec::from_iter(prefixes.iter().map(create)));
+        let requests = requests.chain(stream::pending().take_until(closed));
         let mut client = self.service(WatchClient::with_origin).max_decoding_message_size(i32::MAX as usize);
         let mut responses = client.watch(requests).await?.into_inner();
         for _ in prefixes {
-            responses.message().await?.filter(|it| it.created && !it.canceled).ok_or("a watch was not created")?;
+            let response = responses.message().await?.unwrap_or_default();
+            if !response.created || response.canceled {
+                return Err(format!("a watch was not created: {}", response.cancel_reason).into());
+            }
         }
-        Ok(Watch(responses.map_ok(|response| response.events.len() as u64).err_into().boxed_local()))
+        let count = move |response: WatchResponse| {
+            let _is_open = &is_open;
+            response.events.len() as u64
+        };
+        Ok(Watch(responses.map_ok(count).err_into().boxed_local()))
     }
 
     /// Opens a stream on which each renewal renews all these leases.
