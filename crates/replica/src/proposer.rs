@@ -40,7 +40,7 @@ use tokio::sync::{Notify, oneshot};
 use self::backlog::{Backlog, Replies, Waiting};
 use self::cut::Batch;
 pub use self::cut::are_deadlines_close;
-use self::gathering::Gathering;
+use self::gathering::GatherPolicy;
 use self::window::{Ending, Load, Ticket, Window};
 use crate::throttle::Throttle;
 
@@ -149,7 +149,7 @@ pub struct Proposer<T: Target> {
 
 struct State<T: Target> {
     window: Window,
-    gathering: Gathering,
+    gathering: GatherPolicy,
     /// The writes that the dispatcher has not seen yet.
     arrivals: Vec<Waiting<T>>,
     has_dispatcher: bool,
@@ -163,7 +163,7 @@ impl<T: Target> Proposer<T> {
     pub fn new(options: &EngineOptions, limits: Limits) -> Proposer<T> {
         let window = Window::new(options.is_on(&ADMISSION), T::INITIAL_COMMANDS, &limits_with(limits, options));
         let shares_entries = T::CAN_SHARE && options.is_on(&SHARED_ENTRIES);
-        let gathering = Gathering::new(shares_entries && options.is_on(&GATHERING));
+        let gathering = GatherPolicy::new(shares_entries && options.is_on(&GATHERING));
         Proposer {
             shares_entries,
             runtime: None,

@@ -32,7 +32,7 @@ const PAUSE_WRITES_INITIAL: usize = 1024;
 const IDLE_TIME: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
-pub(super) struct Gathering {
+pub(super) struct GatherPolicy {
     is_on: bool,
     in_flight: usize,
     /// The most writes that have waited or were in flight together, since the last cut.
@@ -49,9 +49,9 @@ pub(super) struct Gathering {
     paused_writes: usize,
 }
 
-impl Gathering {
-    pub(super) fn new(is_on: bool) -> Gathering {
-        Gathering {
+impl GatherPolicy {
+    pub(super) fn new(is_on: bool) -> GatherPolicy {
+        GatherPolicy {
             is_on,
             in_flight: 0,
             peak: 0,

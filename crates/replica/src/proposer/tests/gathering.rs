@@ -1,4 +1,4 @@
-//! Gathering fills the rounds of a closed loop, and costs other loads nothing.
+//! The proposer gathers the writes of a closed loop, and delays no other load.
 
 use super::*;
 
@@ -85,7 +85,8 @@ fn a_lone_client_never_waits_and_after_a_crowd_it_waits_once() {
 
 #[test]
 fn an_open_loop_and_slow_clients_wait_no_longer_than_without_gathering() {
-    for gap_us in [30, 100, 400, 2000] {
+    // Rounds end with the ticks of the timers. With a gap that divides their period, any disturbance would shift all later waits.
+    for gap_us in [31, 103, 409, 2017] {
         for seed in [None, Some(gap_us.into())] {
             let load = async |cluster: &Arc<Cluster>| open_loop(cluster, gap_us * MICROSECOND, seed).await;
             assert_no_cost(&format!("gaps of {gap_us} µs, seed {seed:?}"), load);
