@@ -64,8 +64,16 @@ fn features_are_ranked_from_the_slowest_and_steep_growth_is_flagged() {
     let page = page(&results, None).1;
     assert!(page.find("steep: raft").unwrap() < page.find("quick: raft").unwrap(), "{page}");
     assert!(page.contains("The baseline is faster in 1 of 4 measurements. Growth is worse than linear in 1 row."));
-    assert!(page.contains("0.50\u{a0}×") && page.contains("1,000 keys: "), "{page}");
+    assert!(page.replace('\u{a0}', " ").contains("0.50 × [0.50, 0.50]<br><small>1,000 keys: 2 ms against 1 ms"));
     assert_eq!(page.matches(", worse than linear").count(), 1);
+}
+
+#[test]
+fn a_sweep_of_another_field_gives_each_case_a_row_and_a_single_subject_has_no_speed() {
+    let plan = "subjects = ['raft']\nsweep = { protocol = ['native', 'http', 'etcd'] }\ndefaults = { feature = 'get' }";
+    let page = page(&results(plan, 1, |_, _, _| Figures::from([(Figure::MeanUs, 10.0)])), None).1;
+    assert!(["native", "http", "etcd"].iter().all(|name| page.contains(&format!("protocol = {name}: raft"))), "{page}");
+    assert!(!page.contains("Relative to") && !page.contains(" against "), "{page}");
 }
 
 /// Writes all files, and returns their directory and the page.

@@ -152,7 +152,7 @@ pub(crate) struct Case {
     /// the same folder as its program.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub command_line: bool,
-    /// The input of the `feature`, before it is multiplied by `scale`.
+    /// The input of the `feature`, before it is multiplied by `scale`. By default both are 1.
     #[serde(skip_serializing_if = "is_one")]
     pub size: u64,
     /// The factor for `size`. With `sweep = { scale = [1, 10] }`, the report shows how the time grows with the input.
@@ -465,9 +465,10 @@ impl Case {
         ]
     }
 
-    fn zookeeper_rules(&self) -> [(bool, &'static str); 3] {
+    fn zookeeper_rules(&self) -> [(bool, &'static str); 4] {
         let has_plain_load = self.watchers.is_none() && self.load_flags.is_empty() && self.backlog.is_none();
         [
+            (self.feature.is_none(), "ZooKeeper cannot be measured with a feature; remove that subject"),
             (
                 self.aged_puts >= ZOOKEEPER_AGED_PUTS_MIN,
                 "set aged_puts to at least 500000, so that ZooKeeper's JVM is warm",

@@ -7,27 +7,27 @@ use super::{Case, ClientApi, Subject};
 /// A case times one feature on an input of `size` times `scale`. Values have `value_bytes`, keys are written in random order,
 /// and each response must have the expected number of items. The main figure is `mean_us`, the time of one operation.
 ///
-/// Every feature is available through etcd's API. Its description names the further interfaces.
+/// Every feature is available through etcd's API. Its description names the further interfaces after "Also".
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) enum Feature {
-    /// The input is the number of clients, which each put a key. Interfaces: native, HTTP, command line.
+    /// The input is the number of clients, which each put a key. Also: native, HTTP, command line.
     Put,
-    /// The input is the number of clients, which each get a key. Interfaces: native, HTTP, command line.
+    /// The input is the number of clients, which each get a key. Also: native, HTTP, command line.
     Get,
-    /// The input is the size of a value that is put, in bytes. Interfaces: native, HTTP.
+    /// The input is the size of a value that is put, in bytes. Also: native, HTTP.
     LargePut,
-    /// The input is the size of a value that is read, in bytes. Interfaces: native, HTTP.
+    /// The input is the size of a value that is read, in bytes. Also: native, HTTP.
     LargeGet,
-    /// The input is the number of puts in a transaction. Interfaces: native, HTTP.
+    /// The input is the number of puts in a transaction. Also: native, HTTP.
     WriteTransaction,
-    /// The input is the number of gets in a transaction. Interfaces: native, HTTP.
+    /// The input is the number of gets in a transaction. Also: native, HTTP.
     ReadTransaction,
-    /// The input is the number of keys that are listed with their values, page by page. Interfaces: native, HTTP, command
+    /// The input is the number of keys that are listed with their values, page by page. Also: native, HTTP, command
     /// line.
     List,
-    /// The input is the number of keys that are listed without their values. Interfaces: command line.
+    /// The input is the number of keys that are listed without their values. Also: command line.
     ListKeys,
     /// The input is the number of keys that one range returns.
     Range,
@@ -37,27 +37,27 @@ pub(crate) enum Feature {
     NewestKeys,
     /// The input is the number of keys that a range counts.
     Count,
-    /// The input is the number of earlier changes that a new watch reads. Interfaces: native, HTTP.
+    /// The input is the number of earlier changes that a new watch reads. Also: native, HTTP.
     Replay,
-    /// The input is the number of keys in a backup. Interfaces: command line.
+    /// The input is the number of keys in a backup. Also: command line.
     Backup,
-    /// The input is the number of keys whose hash a node returns. Interfaces: command line, whose `verify` also reads all data.
+    /// The input is the number of keys whose hash a node returns. Also: command line, whose `verify` also reads all data.
     Verify,
     /// The input is the number of keys at a follower that is killed and started again. The operation ends when that node has
     /// counted them. It needs at least 3 nodes.
     Restart,
-    /// The input is the number of keys that are deleted by their prefix. Interfaces: HTTP, command line.
+    /// The input is the number of keys that are deleted by their prefix. Also: HTTP, command line.
     DeletePrefix,
     /// The input is the number of watchers of one key, each with its own connection to the node `client`. The operation is a
-    /// put at the leader, and ends when every watcher has its event. Interfaces: native, HTTP.
+    /// put at the leader, and ends when every watcher has its event. Also: native, HTTP.
     Watch,
     /// The input is the number of watches that are created on one stream.
     CreateWatches,
-    /// The input is the number of clients, which each grant a lease or open a session. Interfaces: HTTP, command line.
+    /// The input is the number of clients, which each grant a lease or open a session. Also: HTTP, command line.
     Grant,
-    /// The input is the number of clients, which each renew their lease or session without a pause. Interfaces: HTTP.
+    /// The input is the number of clients, which each renew their lease or session without a pause. Also: HTTP.
     Renew,
-    /// The input is the number of clients, which each renew their lease or session five times per second. Interfaces: HTTP.
+    /// The input is the number of clients, which each renew their lease or session five times per second. Also: HTTP.
     RenewPeriodically,
     /// The input is the number of leases that are renewed together on one stream.
     RenewAll,
@@ -65,13 +65,13 @@ pub(crate) enum Feature {
     TimeToLive,
     /// The input is the number of keys of a lease that is revoked.
     Revoke,
-    /// The input is the number of clients, which each take and release the same lock. Interfaces: command line.
+    /// The input is the number of clients, which each take and release the same lock. Also: command line.
     Lock,
     /// The input is the number of clients, which each campaign in the same election, and resign.
     Election,
-    /// The input is the number of clients, which each ask for a node's status. Interfaces: HTTP, command line.
+    /// The input is the number of clients, which each ask for a node's status. Also: HTTP, command line.
     Status,
-    /// The input is the number of clients, which each list the members. Interfaces: HTTP, command line.
+    /// The input is the number of clients, which each list the members. Also: HTTP, command line.
     Members,
 }
 
@@ -167,7 +167,10 @@ impl Case {
         let is_offered =
             if self.command_line { feature.has_command() } else { feature.is_offered_by(subject.protocol_in(self)) };
         vec![
-            (is_offered, "this interface does not offer the feature; docs/reference/plans.md lists those that do"),
+            (
+                is_offered,
+                "this interface, by default the native protocol, does not offer the feature; set protocol = \"etcd\" without command_line, or choose another interface from docs/reference/plans.md",
+            ),
             (
                 (self.ranges, self.kubernetes, self.storage, self.clients) == (None, None, None, None),
                 "leave out ranges, kubernetes, storage and clients beside feature",

@@ -113,7 +113,7 @@ impl Case {
             ),
             (
                 !has_other_load && !self.has_faults() && self.open_tail.is_none(),
-                "leave out events and the fields of other loads beside ranges, kubernetes, storage or feature",
+                "leave out events and the fields of other loads, such as rate_per_s, beside ranges, kubernetes, storage or feature",
             ),
             // A transaction of 128 such values is below etcd's request limit.
             ((16..=8192).contains(&self.fixed_value_bytes()), "set value_bytes to a number from 16 to 8192"),

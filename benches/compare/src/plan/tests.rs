@@ -231,8 +231,8 @@ fn a_wrong_plan_is_rejected_with_the_remedy() {
 #[test]
 fn a_feature_needs_an_interface_that_offers_it_and_a_bounded_input() {
     for (cases, remedy) in [
-        ("{ feature = 'lock' }", "this interface does not offer the feature"),
-        ("{ feature = 'watch', command_line = true }", "this interface does not offer the feature"),
+        ("{ feature = 'lock' }", "does not offer the feature; set protocol"),
+        ("{ feature = 'watch', command_line = true }", "does not offer the feature; set protocol"),
         ("{ feature = 'write-transaction', size = 13, scale = 10 }", "at most 128 operations"),
         ("{ feature = 'list', size = 0 }", "at least 1"),
         ("{ feature = 'put', clients = 4 }", "leave out ranges, kubernetes, storage and clients"),
