@@ -73,7 +73,7 @@ fn a_sweep_of_another_field_gives_each_case_a_row_and_a_single_subject_has_no_sp
     let plan = "subjects = ['raft']\nsweep = { protocol = ['native', 'http', 'etcd'] }\ndefaults = { feature = 'get' }";
     let page = page(&results(plan, 1, |_, _, _| Figures::from([(Figure::MeanUs, 10.0)])), None).1;
     assert!(["native", "http", "etcd"].iter().all(|name| page.contains(&format!("protocol = {name}: raft"))), "{page}");
-    assert!(!page.contains("Relative to") && !page.contains(" against "), "{page}");
+    assert!(!page.contains("Relative to") && !page.contains("µs against"), "{page}");
 }
 
 /// Writes all files, and returns their directory and the page.

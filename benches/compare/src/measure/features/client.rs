@@ -236,7 +236,7 @@ impl Client {
     pub(super) async fn grant(&self) -> Result<Granted, BoxError> {
         match self {
             Client::Native(_) => unreachable!("the native client manages its session by itself"),
-            Client::Http(client) => Ok(Granted::Session(client.open_session(TTL, TIMEOUT).await?)),
+            Client::Http(client) => Ok(Granted::Session(Box::new(client.open_session(TTL, TIMEOUT).await?))),
             Client::Etcd(grpc) => Ok(Granted::Lease(Box::new(grpc.clone()), grpc.grant().await?)),
         }
     }
@@ -285,7 +285,7 @@ impl Watch {
 }
 
 pub(super) enum Granted {
-    Session(HttpSession),
+    Session(Box<HttpSession>),
     Lease(Box<Grpc>, i64),
 }
 
@@ -300,7 +300,7 @@ impl Granted {
 
 /// A session, or a stream of renewals for some leases.
 pub(super) enum Renewals {
-    Session(HttpSession),
+    Session(Box<HttpSession>),
     Leases {
         leases: Vec<i64>,
         requests: mpsc::UnboundedSender<LeaseKeepAliveRequest>,
