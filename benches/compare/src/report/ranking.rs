@@ -40,7 +40,7 @@ pub(super) fn write(prefix: &str, run: &Experiment, document: &mut Document) {
     rows.sort_by(|one, other| one.lowest_speed().total_cmp(&other.lowest_speed()));
     if let Some(speeds) = Spread::of(rows.iter().flat_map(Row::speeds)) {
         let slower = rows.iter().flat_map(Row::speeds).filter(|speed| *speed < 1.0).count();
-        document.paragraph(Text::strong(&format!(
+        document.paragraph(Text::new(&format!(
             "{prefix}Relative to {}, the median speed is {}, and the lowest is {}. The baseline is faster in {slower} \
              of {}. Growth is worse than linear in {}.",
             plan.baseline,
