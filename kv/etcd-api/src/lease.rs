@@ -18,7 +18,7 @@ use crate::convert::{header, signed};
 use crate::{Client, Error, Need, Store};
 
 /// The renewals that have arrived together on a stream are proposed together, up to this number.
-const BATCH_RENEWALS_MAX: usize = 128;
+const BATCH_RENEWALS_MAX: usize = 64;
 /// The maximum number of such batches in flight per stream. At this limit, further requests are not read.
 const BATCHES_MAX: usize = 4;
 
