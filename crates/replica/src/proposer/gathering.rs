@@ -35,7 +35,7 @@ const IDLE_TIME: Duration = Duration::from_millis(100);
 pub(super) struct GatherPolicy {
     is_on: bool,
     in_flight: usize,
-    /// The most writes that have waited or were in flight together, since the last cut.
+    /// The maximum number of writes that have waited or were in flight together, since the last cut.
     peak: usize,
     return_time: Duration,
     replied_at: Option<Instant>,
